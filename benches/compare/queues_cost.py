@@ -96,8 +96,10 @@ def growth(server: Server, commands: Iterator[Words]) -> float:
 
 
 def stream(server: Server, _: argparse.Namespace) -> Figures:
-    entries: Iterator[Words] = (["XADD", "s", "*", "event", "completed", "jobId", number] for number in range(ELEMENTS_COUNT))
-    return {"a stream's entry, B": growth(server, entries)}
+    def fill(key: str) -> Iterator[Words]:
+        return (["XADD", key, "*", "event", "completed", "jobId", number] for number in range(ELEMENTS_COUNT))
+
+    return {"a stream's entry, B": growth(server, fill("first")), "the same in a second stream, B": growth(server, fill("second"))}
 
 
 def fields(server: Server, _: argparse.Namespace) -> Figures:

@@ -233,3 +233,30 @@ def scans_and_random_choices(context):
             mean = 110_000 / len(counts)
             deviation = sum((count - mean) ** 2 / mean for count in counts.values()) / len(counts)
             require(context.is_redis or staying <= set(counts) and deviation < 1.35, f"{pick}: {deviation:.2f}")
+
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_remembered_count_follows_each_write(context):
+    """With two keys, nothing is remembered."""
+    def change_and_count(link, readers):
+        for size in (100, 5_000):
+            link.ok("PFADD", "{h}other", *range(size, 3 * size))
+            value = link.ok("GET", "{h}other")
+            for write in (("DEL", "{h}p"), ("PFADD", "{h}p", *range(size)), ("PFADD", "{h}p", *range(-40, 0)), ("EXPIRE", "{h}p", 99),
+                          ("SETRANGE", "{h}p", 0, value), ("PFADD", "{h}p", *range(size)), ("SET", "{h}p", value, "KEEPTTL"),
+                          ("EVAL", "for i = 1, 99 do redis.call('pfcount', KEYS[1]) redis.call('pfadd', KEYS[1], -i) end", 1, "{h}p"),
+                          ("COPY", "{h}other", "{h}p", "REPLACE"), ("PFADD", "{h}other", *range(size)), ("PFMERGE", "{h}p", "{h}other")):
+                link.ok(*write)
+                link.ok("WAIT", len(readers) - 1, 5_000)
+                counts = [reader.ok("PFCOUNT", *["{h}p"] * keys_count) for reader in readers for keys_count in (2, 1, 1)]
+                require(len(set(counts)) == 1, f"after {write[0]} the counts are {counts}")
+
+    with context.serve() as server, Connection(server.port) as link:
+        change_and_count(link, [link])
+    with Cluster(context, 2) as cluster, cluster.nodes[0].connect() as link, contextlib.ExitStack() as stack:
+        readers = [stack.enter_context(node.connect()) for node in cluster.nodes]
+        for reader in readers:
+            reader.ok("READONLY")
+        change_and_count(link, readers)
+        cluster.verify()

@@ -184,7 +184,7 @@ fn bit_op(call: &mut Call<'_>) -> Replied {
                     vectorized(
                         #[inline(always)]
                         || result.extend(part.iter().map(|byte| !byte)),
-                    )
+                    );
                 });
                 return value.len();
             } else if number == 0 {
@@ -375,6 +375,12 @@ fn ones_in(bytes: &[u8]) -> usize {
         let (carry, odd) = (one & other, one ^ other);
         carry | std::mem::replace(sum, *sum ^ odd) & odd
     };
+    // No load spans two cache lines then.
+    let (head, bytes) = bytes.split_at(if bytes.len() < 4_096 {
+        0
+    } else {
+        bytes.as_ptr().align_offset(32)
+    });
     let (words, tail) = bytes.as_chunks::<8>();
     let (blocks, rest) = words.as_chunks::<{ 8 * LANES }>();
     let [mut ones, mut twos, mut fours, mut eights_count] = [[0_u64; LANES]; 4];
@@ -401,7 +407,7 @@ fn ones_in(bytes: &[u8]) -> usize {
     for &word in rest {
         count += u64::from(u64::from_le_bytes(word).count_ones());
     }
-    for byte in tail {
+    for byte in head.iter().chain(tail) {
         count += u64::from(byte.count_ones());
     }
     usize::try_from(count).expect("64 bits")
@@ -425,5 +431,32 @@ fn merge(operation: BitOperation, into: &mut [u8], from: &[u8]) {
         BitOperation::Or | BitOperation::One => each(into, from, |into, from| into | from),
         BitOperation::Xor => each(into, from, |into, from| into ^ from),
         BitOperation::Not => each(into, from, |_, from| !from),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ones_in, vectorized};
+
+    #[test]
+    fn bits_are_counted_at_any_length_and_alignment() {
+        let mut bytes = vec![0xff; 10_000];
+        fastrand::Rng::with_seed(1).fill(&mut bytes[..7_000]);
+        for part in (0..300).map(|step| &bytes[step % 33..][..step * 33]) {
+            let count = part
+                .iter()
+                .map(|byte| byte.count_ones() as usize)
+                .sum::<usize>();
+            assert_eq!(
+                [
+                    ones_in(part),
+                    vectorized(
+                        #[inline(always)]
+                        || ones_in(part)
+                    )
+                ],
+                [count; 2]
+            );
+        }
     }
 }

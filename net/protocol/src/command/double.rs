@@ -40,7 +40,25 @@ fn text_of(double: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::with_text;
+    use super::{text_of, with_text};
+
+    #[test]
+    fn the_fast_layout_agrees_with_the_general_one() {
+        for digits in [
+            "1",
+            "15",
+            "999",
+            "1234567",
+            "12345678",
+            "1800000000123",
+            "999999999999999",
+        ] {
+            for exponent in -25..3 {
+                let double: f64 = format!("-{digits}e{exponent}").parse().expect("a number");
+                with_text(double, |text| assert_eq!(text, text_of(double)));
+            }
+        }
+    }
 
     #[test]
     fn doubles_are_written_as_redis_writes_them() {

@@ -123,8 +123,9 @@ fn move_member(call: &mut Call<'_>) -> Replied {
     else {
         return call.reply_integer(0);
     };
-    call.keys.entry(to).peek_collection(Set)?;
-    if is_member && from != to {
+    if !is_member {
+        call.keys.entry(to).peek_collection(Set)?;
+    } else if from != to {
         // This can fail, so it comes first.
         let put = call.keys.keeping(from, |keys| {
             keys.entry(to)

@@ -226,10 +226,10 @@ pub(super) fn decode(
         match form {
             HASH => filler.add(&text, &read_string(input, allow)?)?,
             SORTED_SET => {
-                filler.add_scored(&text, f64::from_le_bytes(array(input).ok_or(WRONG)?))?
+                filler.add_scored(&text, f64::from_le_bytes(array(input).ok_or(WRONG)?))?;
             }
             SORTED_SET_OF_TEXTS => {
-                filler.add_scored(&text, score_text(input).and_then(parse_float).ok_or(WRONG)?)?
+                filler.add_scored(&text, score_text(input).and_then(parse_float).ok_or(WRONG)?)?;
             }
             _ if is_plain => filler.take(&text)?,
             SET_OF_INTEGERS => read_integers(&text, &mut filler)?,

@@ -419,9 +419,16 @@ fn execute(call: &mut Call<'_>, form: Form, may_store: bool) -> Replied {
                         one.score
                     }
                 };
+                let is_sorted =
+                    !search.stores_distance && search.order.is_none() && search.count.is_none();
+                new.edit(|edit| edit.reserve(all.len()))?;
                 new.for_each(all.iter(), |edit, one| {
-                    edit.put(names.get(one.name), &score_of(one).to_le_bytes())
-                        .map(drop)
+                    let (name, score) = (names.get(one.name), &score_of(one).to_le_bytes());
+                    if is_sorted {
+                        edit.append(name, score)
+                    } else {
+                        edit.put(name, score).map(drop)
+                    }
                 })?;
                 new.keys.free(all)
             })?;

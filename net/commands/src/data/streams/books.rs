@@ -389,25 +389,22 @@ pub(crate) fn put_consumer(
     Ok((number, is_new))
 }
 
-/// Removes a consumer's last pending entry, or else the consumer. True if it was an entry.
-pub(super) fn shrink_consumer(
-    edit: Edit<'_, '_, '_>,
-    (group, name): (u32, &[u8]),
-    number: u32,
-) -> bool {
-    let stream = Stream::new(edit.view());
-    let Some(rank) = all_pending(&stream, (group, Some(number))).next_back() else {
-        Key::new(group, CONSUMER).text(name).remove(edit);
-        Key::new(group, NAME).number(number).remove(edit);
-        return false;
-    };
-    let id = pending_id(&stream, rank);
-    edit.remove_range(rank..rank + 1);
-    Key::new(group, PENDING).id(id).remove(edit);
-    true
+/// It must have no pending entries.
+pub(super) fn remove_consumer(edit: Edit<'_, '_, '_>, (group, name): (u32, &[u8]), number: u32) {
+    Key::new(group, CONSUMER).text(name).remove(edit);
+    Key::new(group, NAME).number(number).remove(edit);
 }
 
 // --- pending entries ---
+
+pub(super) fn drop_last_pending(edit: Edit<'_, '_, '_>, group: u32, consumer: u32) {
+    let stream = Stream::new(edit.view());
+    if let Some(rank) = all_pending(&stream, (group, Some(consumer))).next_back() {
+        let id = pending_id(&stream, rank);
+        edit.remove_range(rank..rank + 1);
+        Key::new(group, PENDING).id(id).remove(edit);
+    }
+}
 
 pub(crate) fn all_pending(stream: &Stream<'_>, owner: Owner) -> Range<usize> {
     stream.records(&Key::of_pending(owner).0)

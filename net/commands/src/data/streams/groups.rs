@@ -62,13 +62,8 @@ fn put(call: &mut Call<'_>, creates: bool) -> Replied {
         }
     }
     let is_too_long = (call.args.len() > if creates { 8 } else { 7 }).then(wrong);
-    let found = peek(call, key, |stream| {
-        (
-            stream.header().last_id,
-            books::group(stream, name).is_some(),
-        )
-    })?;
-    let (last_id, exists) = found
+    let found = peek(call, key, |stream| books::group(stream, name).is_some())?;
+    let exists = found
         .or_else(|| makes_stream.then(Default::default))
         .ok_or(NO_KEY)?;
     if !creates && !exists {
@@ -76,7 +71,7 @@ fn put(call: &mut Call<'_>, creates: bool) -> Replied {
     }
     let last_id = match (is_too_long, call.args[4]) {
         (Some(error), _) => return Err(error),
-        (_, b"$") => last_id,
+        (_, b"$") => peek(call, key, |stream| stream.header().last_id)?.unwrap_or_default(),
         (_, text) if creates => Id::parse(text)?,
         (_, text) => Id::parse_bound(text, 0)?,
     };
@@ -95,12 +90,9 @@ fn put(call: &mut Call<'_>, creates: bool) -> Replied {
         },
         |edit| {
             stream::begin(edit)?;
-            let added_count = Stream::new(edit.view()).added_count();
-            books::put_group(
-                edit,
-                name,
-                (last_id, read_count.map(|count| added_count.min(count))),
-            )
+            let read_count =
+                read_count.map(|count| Stream::new(edit.view()).added_count().min(count));
+            books::put_group(edit, name, (last_id, read_count))
         },
     )?;
     call.reply_ok()
@@ -147,6 +139,13 @@ fn delete_consumer(call: &mut Call<'_>) -> Replied {
     call.keys.expect_work(count * LOOKUP_WORK)?;
     call.keys
         .in_place(call.args[2], KIND, KeyEvent::XGroupDelConsumer)
-        .repeat(|edit| Ok(books::shrink_consumer(edit, reader, number)))?;
+        .for_each(0..=count, |edit, step| {
+            if step < count {
+                books::drop_last_pending(edit, group, number);
+            } else {
+                books::remove_consumer(edit, reader, number);
+            }
+            Ok(())
+        })?;
     call.reply_count(count)
 }

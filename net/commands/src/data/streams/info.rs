@@ -39,15 +39,18 @@ fn field<'r>(reply: &'r mut dyn ValueSink, name: &str) -> &'r mut dyn ValueSink 
     reply
 }
 
-/// Replies by `write`, once there is room for what `bytes` says.
-fn describe(
+/// Replies by `write`, once there is room for the bytes that `measure` returns with what it has found.
+fn describe<T>(
     call: &mut Call<'_>,
-    bytes: impl FnOnce(&Stream<'_>) -> Parsed<usize>,
-    write: impl FnOnce(&Stream<'_>, &mut dyn ValueSink),
+    measure: impl FnOnce(&Stream<'_>) -> Parsed<(usize, T)>,
+    write: impl FnOnce(&Stream<'_>, T, &mut dyn ValueSink),
 ) -> Replied {
-    let bytes = peek(call, call.args[2], bytes)?.ok_or(CommandError::NoSuchKey)??;
+    let (bytes, found) = peek(call, call.args[2], measure)?.ok_or(CommandError::NoSuchKey)??;
     call.reserve_reply(call.args[2], bytes)?;
-    reply_from(call, call.args[2], write).map(drop)
+    reply_from(call, call.args[2], |stream, reply| {
+        write(stream, found, reply);
+    })
+    .map(drop)
 }
 
 fn describe_stream(call: &mut Call<'_>) -> Replied {
@@ -82,27 +85,31 @@ fn describe_stream(call: &mut Call<'_>) -> Replied {
         call.keys
             .expect_work(LOOKUP_WORK * count.min(records_count.unwrap_or(0)))?;
     }
-    describe(call, bytes, |stream, reply| {
-        let (header, nodes_count) = (
-            stream.header(),
-            length(stream.len().div_ceil(ENTRIES_PER_NODE)),
-        );
-        reply.map(if count.is_some() { 9 } else { 10 });
-        field(reply, "length").integer(length(stream.len()));
-        field(reply, "radix-tree-keys").integer(nodes_count);
-        field(reply, "radix-tree-nodes").integer(nodes_count + 1);
-        header.last_id.reply(field(reply, "last-generated-id"));
-        header
-            .max_deleted_id
-            .reply(field(reply, "max-deleted-entry-id"));
-        reply_number(stream.added_count(), field(reply, "entries-added"));
-        stream
-            .first_id()
-            .reply(field(reply, "recorded-first-entry-id"));
-        if count.is_none() {
-            reply_ends(stream, reply);
-        }
-    })?;
+    describe(
+        call,
+        |stream| bytes(stream).map(|bytes| (bytes, ())),
+        |stream, (), reply| {
+            let (header, nodes_count) = (
+                stream.header(),
+                length(stream.len().div_ceil(ENTRIES_PER_NODE)),
+            );
+            reply.map(if count.is_some() { 9 } else { 10 });
+            field(reply, "length").integer(length(stream.len()));
+            field(reply, "radix-tree-keys").integer(nodes_count);
+            field(reply, "radix-tree-nodes").integer(nodes_count + 1);
+            header.last_id.reply(field(reply, "last-generated-id"));
+            header
+                .max_deleted_id
+                .reply(field(reply, "max-deleted-entry-id"));
+            reply_number(stream.added_count(), field(reply, "entries-added"));
+            stream
+                .first_id()
+                .reply(field(reply, "recorded-first-entry-id"));
+            if count.is_none() {
+                reply_ends(stream, reply);
+            }
+        },
+    )?;
     count.map_or(Ok(()), |count| reply_content(call, count))
 }
 
@@ -192,14 +199,17 @@ fn reply_pending(call: &mut Call<'_>, owner: books::Owner, count: usize) -> Repl
 }
 
 fn describe_groups(call: &mut Call<'_>) -> Replied {
-    let bytes = |stream: &Stream<'_>| {
-        Ok(books::groups(stream)
-            .iter()
-            .map(|(name, _)| name.len() + 2 * PENDING_BYTES)
-            .sum())
-    };
-    describe(call, bytes, |stream, reply| {
+    let measure = |stream: &Stream<'_>| {
         let groups = books::groups(stream);
+        Ok((
+            groups
+                .iter()
+                .map(|(name, _)| name.len() + 2 * PENDING_BYTES)
+                .sum(),
+            groups,
+        ))
+    };
+    describe(call, measure, |stream, groups, reply| {
         reply.array(groups.len());
         for (name, group) in &groups {
             reply.map(6);
@@ -215,27 +225,32 @@ fn describe_groups(call: &mut Call<'_>) -> Replied {
 
 fn describe_consumers(call: &mut Call<'_>) -> Replied {
     let (key, name, now_ms) = (call.args[2], call.args[3], now_ms(call));
-    let found =
-        peek(call, key, |stream| books::group(stream, name))?.ok_or(CommandError::NoSuchKey)?;
-    let group = found.ok_or_else(|| no_group(key, name))?.number;
-    describe(
-        call,
-        |stream| Ok(books::reply_bytes(stream, group, 0)),
-        |stream, reply| {
-            let consumers = books::consumers(stream, group);
-            reply.array(consumers.len());
-            for one in &consumers {
-                reply.map(4);
-                field(reply, "name").bulk(&one.name);
-                field(reply, "pending").integer(length(
-                    books::all_pending(stream, (group, Some(one.number))).len(),
-                ));
-                reply_number(now_ms.saturating_sub(one.seen_ms), field(reply, "idle"));
-                field(reply, "inactive").integer(
-                    one.active_ms
-                        .map_or(-1, |ms| now_ms.saturating_sub(ms).cast_signed()),
-                );
-            }
-        },
-    )
+    let measure = |stream: &Stream<'_>| {
+        let group = books::group(stream, name)
+            .ok_or_else(|| no_group(key, name))?
+            .number;
+        let consumers = books::consumers(stream, group);
+        Ok((
+            consumers
+                .iter()
+                .map(|one| 2 * (one.name.len() + PENDING_BYTES))
+                .sum(),
+            (group, consumers),
+        ))
+    };
+    describe(call, measure, |stream, (group, consumers), reply| {
+        reply.array(consumers.len());
+        for one in &consumers {
+            reply.map(4);
+            field(reply, "name").bulk(&one.name);
+            field(reply, "pending").integer(length(
+                books::all_pending(stream, (group, Some(one.number))).len(),
+            ));
+            reply_number(now_ms.saturating_sub(one.seen_ms), field(reply, "idle"));
+            field(reply, "inactive").integer(
+                one.active_ms
+                    .map_or(-1, |ms| now_ms.saturating_sub(ms).cast_signed()),
+            );
+        }
+    })
 }

@@ -43,7 +43,7 @@ impl Record {
 
     #[inline(never)]
     fn extend_long(&mut self, bytes: &[u8]) {
-        self.long.extend_from_slice(&self.short.take());
+        self.long.extend(self.short.drain(..));
         self.long.extend_from_slice(bytes);
     }
 }

@@ -61,6 +61,7 @@ pub(crate) struct Stream<'a> {
     /// The rank of the first entry, which many commands don't need.
     first: OnceCell<usize>,
     header: OnceCell<Header>,
+    top_id: OnceCell<Option<Id>>,
 }
 
 impl<'a> Stream<'a> {
@@ -70,6 +71,7 @@ impl<'a> Stream<'a> {
             all,
             first: OnceCell::new(),
             header: OnceCell::new(),
+            top_id: OnceCell::new(),
         }
     }
 
@@ -228,9 +230,11 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn top_id(&self) -> Option<Id> {
-        Some(self.head_at(self.all.len() - 1))
-            .filter(|record| is_entry(record))
-            .map(|record| Entry::decode(record).id)
+        *self.top_id.get_or_init(|| {
+            Some(self.head_at(self.all.len() - 1))
+                .filter(|record| is_entry(record))
+                .map(|record| Entry::decode(record).id)
+        })
     }
 
     /// The first entry whose id is at least this, and its rank. The newest ones are found fastest.
