@@ -321,8 +321,9 @@ mod tests {
 
     /// What its sender concludes.
     fn ask(receipts: &mut Receipts, id: WriteId, sent_ms: u64) -> Fate<'_> {
-        match receipts.settle(id, Range::of(b"a"), Time(1_000)) {
-            Fate::Cancelled(known_ms) if known_ms <= 1_000 - sent_ms => Fate::Unknown,
+        let now_ms = sent_ms.max(100);
+        match receipts.settle(id, Range::of(b"a"), Time(now_ms)) {
+            Fate::Cancelled(known_ms) if known_ms <= now_ms - sent_ms => Fate::Unknown,
             Fate::Cancelled(_) => CANCELLED,
             fate => fate,
         }

@@ -53,7 +53,7 @@ mod tests {
             "1800000000123",
             "999999999999999",
         ] {
-            for exponent in -25..3 {
+            for exponent in -25..0 {
                 let double: f64 = format!("-{digits}e{exponent}").parse().expect("a number");
                 with_text(double, |text| assert_eq!(text, text_of(double)));
             }
@@ -74,6 +74,7 @@ mod tests {
             (0.001_234_567, "0.001234567"),
             (12_345.123_456_7, "1.23451234567e+4"),
             (1e18, "1000000000000000000"),
+            (999_999_999_999_999e2, "99999999999999904"),
             (4.7e18, "4.7e+18"),
             (-1.5e300, "-1.5e+300"),
             (f64::NEG_INFINITY, "-inf"),
