@@ -81,6 +81,16 @@ def dialogues(context):
             equal(len(got), len(wanted), f"replies to {line}")
 
 
+@check(timeout=30, shards=(2,), dispatch=("borrow",))
+def own_rights_change_within_a_pipeline(context):
+    """Also when a transaction changes them."""
+    with context.serve() as server, Connection(server.port) as link:
+        for text in ("ACL SETUSER default -incr; INCR k", "MULTI; ACL SETUSER default -decr; EXEC; DECR k"):
+            pipeline = [encode(*command.split()) for command in text.split(";")]
+            link.send(b"".join(pipeline))
+            equal(str([link.reply() for _ in pipeline][-1])[:6], "NOPERM", text)
+
+
 @check(timeout=30, shards=(1, 2))
 def another_user_by_a_transaction(context):
     """A login inside MULTI applies the new user's permissions; removing the password unlocks open connections."""

@@ -174,6 +174,8 @@ impl Client {
         if changes_state(command) {
             self.restrict(context.dispatcher);
         }
+        // It may have changed its own rights.
+        self.renew(context.dispatcher);
         outcome
     }
 }

@@ -123,6 +123,7 @@ impl Client {
         }
         if self.origin.is_resp() {
             self.restrict(context.dispatcher);
+            self.renew(context.dispatcher);
         }
         outcome
     }
