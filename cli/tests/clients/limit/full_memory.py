@@ -110,3 +110,16 @@ def a_client_with_no_evict_goes_last(context):
         both = [("PUBLISH", "both", "m" * 10_000)] * 20
         wait_until(lambda: pipeline(publisher, both)[-1] < 2, 30, "one of them is disconnected")
         require(publisher.ok("PUBLISH", "spared", "") == 1, "the wrong one is disconnected")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_stored_union_evicts_for_no_reply(context):
+    """It needs room for the result and for one copy of the members, 10 MB each."""
+    with context.serve(max_memory="64MiB") as server, Connection(server.port) as link:
+        fill(link, 70 << 20)
+        pipeline(link, [("SADD", key, *(f"{key}{batch:099}{n:0100}" for n in range(100))) for key in "ab" for batch in range(250)])
+        before = link.call("DBSIZE")
+        require(link.call("SUNIONSTORE", "union", "a", "b") == 50_000, "the union is not whole")
+        evicted = before - link.call("DBSIZE")
+        context.note(f"{evicted} of {before} keys evicted")
+        require(evicted < 30_000, f"{evicted} of {before} keys of 1 kB were evicted")

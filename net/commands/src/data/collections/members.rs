@@ -27,8 +27,8 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// Adds the members with these ranks of a set or a sorted set, with their scores times `weight`. Memory is reserved for them
-    /// and for a reply of them.
+    /// Adds the members with these ranks of a set or a sorted set, with their scores times `weight`. Memory is reserved for them,
+    /// for sorting them, and for a reply of them if that is the purpose.
     pub(super) fn copy(
         &mut self,
         keys: &mut Keyspace<'_>,
@@ -45,11 +45,12 @@ impl Members {
             source.kind() == CollectionType::Set,
         );
         keys.expect_bytes(bytes)?;
-        keys.reserve_for(
-            key,
-            3 * (bytes + ranks.len() * size_of::<Member>()),
-            purpose,
-        )?;
+        let list_bytes = ranks.len() * size_of::<Member>();
+        let reserved_bytes = match purpose {
+            Purpose::Work => bytes + 2 * list_bytes,
+            _ => 3 * (bytes + list_bytes),
+        };
+        keys.reserve_for(key, reserved_bytes, purpose)?;
         self.members.reserve(ranks.len());
         self.names.0.reserve(bytes);
         keys.visit(
