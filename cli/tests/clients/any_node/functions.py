@@ -26,6 +26,10 @@ COMMANDS = [
     *(("FUNCTION", "LOAD", text) for text in WRONG),
     *(line.split() for line in CALLS.split(";")),
     ("EVAL", "return {#KEYS, #ARGV}", 0),
+    # A replaced library gives up the names that it no longer has, and can't take another's.
+    ("FUNCTION", "LOAD", "REPLACE", COUNTER.replace("'add'", "'plus'")), ("FCALL", "add", 1, "k", 1), ("FCALL", "plus", 1, "k", 1),
+    ("FUNCTION", "LOAD", COUNTER.replace("counter", "other")), ("FUNCTION", "LOAD", "REPLACE", COUNTER), ("FCALL", "plus", 1, "k", 1),
+    ("FUNCTION", "STATS"), ("FUNCTION", "DELETE", "other"),
 ]
 
 
