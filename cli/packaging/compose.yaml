@@ -24,6 +24,8 @@ x-settings: &settings
   FULMAR_BOOTSTRAP_EXPECT: "3"
   FULMAR_SHARDS: "1"
   FULMAR_HTTP_HOSTS: fulmar
+  FULMAR_SENTINEL_PORT: "26379"
+  FULMAR_MEMCACHED_PORT: "11211"
 
 services:
   fulmar-1:

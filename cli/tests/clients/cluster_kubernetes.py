@@ -13,12 +13,13 @@ from cluster_network import run
 from cluster_pods import CHART, DOMAIN, NAMESPACE, PACKAGING, Container, Release, Site, helm, service_links, tool
 from harness import require
 from redis_py import equal
-from resp import encode
+from resp import Connection, encode
 from tls import trusting
 
 KEYS = [b"key:%d" % i for i in range(1000)]
 SMALL = {"shards": 1, "max_memory": "128MiB"}
 SERVE = ("serve", "--shards", "1", "--max-memory", "128MiB")
+OPTIONAL_SERVICES = {"sentinel": {"enabled": True, "names": ["jobs", "mymaster"]}, "memcached": {"enabled": True}}
 DNS_LAG_SECONDS = 2.0
 ONCE = {"shards": (1,), "only": "fulmar"}
 
@@ -40,6 +41,18 @@ def require_keys(container, when):
     replies = call_all(container, [("GET", key) for key in KEYS])
     wrong = [reply for key, reply in zip(KEYS, replies, strict=True) if reply != value_of(key)]
     require(not wrong, f"{when}: {len(wrong)} of {len(KEYS)} keys are wrong at {container}: {wrong[:3]}")
+
+
+def require_optional_ports(container):
+    """Fails unless Sentinel and memcached answer at their usual ports."""
+    with container.connect(26379) as link:
+        equal(link.ok("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")[1], b"6379", "the master's port")
+    with Connection(11211, 5, container.address) as link:
+        if container.tls:
+            link.socket = container.tls[0].wrap_socket(link.socket, server_hostname=container.tls[1])
+        # With a password, the first `set` is the login.
+        link.send(b"set k 0 0 14\r\ndefault sesame\r\n")
+        equal(link.socket.recv(100), b"STORED\r\n", "memcached's set")
 
 
 # ---- the chart
@@ -117,6 +130,23 @@ def chart(context):
         live_through(site, Release(site, {"settings": SMALL}, {}, zones=["", "", ""]))
 
 
+@check(timeout=90, **ONCE)
+def chart_update_beside_a_dead_pod(context):
+    """Under the policy Parallel, an update begins although another pod is not ready. The drain must save the only copies."""
+    with Site(context) as site:
+        release = Release(site, {"settings": SMALL, "snapshots": {"enabled": False}, **OPTIONAL_SERVICES}, {}, zones=["", "", ""])
+        dead, survivor, updated = release.pods
+        install(site, release, release.pods)
+        equal([release.services[f"fulmar-{name}"]["ports"][0]["port"] for name in OPTIONAL_SERVICES], [26379, 11211], "the Services")
+        require_optional_ports(survivor)
+        equal(call_all(survivor, [*(("SET", key, value_of(key)) for key in KEYS), ("WAIT", 1, 4_000)])[-1], 1, "WAIT")
+        dead.stop(signal.SIGKILL)
+        updated.stop(signal.SIGTERM)
+        site.wait(updated.server.is_alive, release.grace_seconds)
+        equal(updated.server.process.returncode, 0, "exit code of the updated pod")
+        require_keys(survivor, "with two of three pods gone")
+
+
 def release_with_tls(site, made, auth_clients):
     """TLS, a password and zones. The certificate names the Services, but no pod, no address and not localhost."""
     names = [f"DNS:{service}{suffix}" for service in ("fulmar", "fulmar-nodes")
@@ -127,7 +157,7 @@ def release_with_tls(site, made, auth_clients):
     files = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": made.authority}
     secrets = {"tls": {key: Path(path).read_text() for key, path in files.items()}, "auth": {"password": "sesame"}}
     values = {"settings": SMALL, "tls": {"existingSecret": "tls", "authClients": auth_clients},
-              "auth": {"existingSecret": "auth"}}
+              "auth": {"existingSecret": "auth"}, **OPTIONAL_SERVICES}
     release = Release(site, values, secrets, zones=["a", "b", "c"])
     for pod in release.pods:
         pod.password, pod.tls = "sesame", (trusting(made, made.client), f"fulmar.{DOMAIN}")
@@ -155,6 +185,7 @@ def chart_with_https_probes(context):
             release.start(pod)
         for kind in ("liveness", "readiness"):
             wait_probe(site, release, release.pods, kind)
+        require_optional_ports(release.pods[0])
 
 
 @check(timeout=30, **ONCE)
@@ -166,7 +197,7 @@ def chart_lint(context):
         "tls": {"existingSecret": "tls", "authClients": "yes"}, "zones": {"whenUnsatisfiable": "DoNotSchedule"},
         "storage": {"className": "fast"}, "serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
         "podAnnotations": {"a": "b"}, "podLabels": {"c": "d"}, "nodeSelector": {"e": "f"},
-        "tolerations": [{"operator": "Exists"}], "priorityClassName": "high",
+        "tolerations": [{"operator": "Exists"}], "priorityClassName": "high", **OPTIONAL_SERVICES,
     }
     for values in ({}, everything):
         helm("lint", "--strict", CHART, values=values)
@@ -195,6 +226,7 @@ def compose(context):
             site.wait(lambda node=node: node.fails(*services[node.name]["healthcheck"]["test"][1:]))
         write_keys(nodes[0])
         require_keys(nodes[1], "in a new cluster")
+        require_optional_ports(nodes[2])
 
 
 # ---- names

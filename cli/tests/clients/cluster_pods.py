@@ -243,9 +243,9 @@ class Container:
         done = subprocess.run(command, capture_output=True, text=True, timeout=20, check=False, **self._inside())
         return f"{self}: {' '.join(command)}: exit code {done.returncode}: {done.stderr}" if done.returncode else None
 
-    def connect(self):
-        """A client's connection to the default port."""
-        link = Connection(6379, 5, self.address)
+    def connect(self, port=6379):
+        """A client's connection."""
+        link = Connection(port, 5, self.address)
         if self.tls:
             link.socket = self.tls[0].wrap_socket(link.socket, server_hostname=self.tls[1])
         if self.password:

@@ -19,6 +19,15 @@ resources:
 # Any other setting, by its key in fulmar.toml. Example: {max_memory: 1400MiB, eviction: s3-fifo}
 settings: {}
 
+# A Service NAME-sentinel at port 26379, for applications that ask Sentinels for their master.
+sentinel:
+  enabled: false
+  names: [mymaster]
+
+# A Service NAME-memcached at port 11211.
+memcached:
+  enabled: false
+
 # Seconds that a stopping pod has to hand over its keys. Kubernetes is asked for ten more.
 drainTimeout: 20
 

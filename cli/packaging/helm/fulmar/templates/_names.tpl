@@ -30,3 +30,12 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- $value := .Values.tls.authClients -}}
 {{- if kindIs "bool" $value }}{{ ternary "yes" "no" $value }}{{ else }}{{ $value }}{{ end -}}
 {{- end }}
+
+{{/* The optional ports that are enabled, as YAML. Each has a Service of its name. */}}
+{{- define "fulmar.optionalPorts" -}}
+{{- range $name, $port := dict "sentinel" 26379 "memcached" 11211 }}
+{{- if dig $name "enabled" false $.Values.AsMap }}
+{{ $name }}: {{ $port }}
+{{- end }}
+{{- end }}
+{{- end }}

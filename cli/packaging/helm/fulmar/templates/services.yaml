@@ -26,3 +26,16 @@ spec:
   ports:
     - {name: http, port: 8379, targetPort: http}
     - {name: nodes, port: 16379, targetPort: nodes}
+{{- range $name, $port := include "fulmar.optionalPorts" . | fromYaml }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "fulmar.name" $ }}-{{ $name }}
+  namespace: {{ $.Release.Namespace }}
+  labels: {{- include "fulmar.labels" $ | nindent 4 }}
+spec:
+  selector: {{- include "fulmar.selector" $ | nindent 4 }}
+  ports:
+    - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}}
+{{- end }}

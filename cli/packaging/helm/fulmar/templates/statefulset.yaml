@@ -15,6 +15,13 @@
   "drain_timeout" .Values.drainTimeout
   "cluster_secret_file" "/etc/fulmar/cluster/secret"
 }}
+{{- $ports := include "fulmar.optionalPorts" . | fromYaml }}
+{{- with $ports.sentinel }}
+{{- $_ := mergeOverwrite $settings (dict "sentinel_port" . "sentinel_names" ($.Values.sentinel.names | default "mymaster")) }}
+{{- end }}
+{{- with $ports.memcached }}
+{{- $_ := set $settings ($.Values.tls.existingSecret | empty | ternary "memcached_port" "tls_memcached_port") . }}
+{{- end }}
 {{- $grace := add .Values.drainTimeout 10 }}
 {{- if .Values.snapshots.enabled }}
 {{- $_ := set $settings "snapshot_dir" "/var/lib/fulmar/snapshots" }}
@@ -40,7 +47,7 @@
 {{- range $key, $value := .Values.settings }}
 {{- $key = replace "-" "_" $key }}
 {{- if hasSuffix "port" $key }}
-{{- fail (printf "settings.%s: the chart's ports are fixed" $key) }}
+{{- fail (printf "settings.%s: the chart's ports are fixed; see also sentinel.enabled and memcached.enabled" $key) }}
 {{- else if eq $key "http_hosts" }}
 {{- $_ := set $settings $key (concat $settings.http_hosts (splitList "," (join "," $value))) }}
 {{- else if not (kindIs "invalid" $value) }}
@@ -58,6 +65,7 @@ spec:
   replicas: {{ .Values.nodes }}
   # No pod is ready before a quorum runs. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
+  # Only a margin, which some versions of Kubernetes ignore under this policy. A ready pod has all its copies.
   minReadySeconds: 5
   selector:
     matchLabels: {{- include "fulmar.selector" . | nindent 6 }}
@@ -133,6 +141,9 @@ spec:
             - {name: nodes, containerPort: 16379}
             - {name: nodes-udp, containerPort: 16379, protocol: UDP}
             - {name: cluster-clients, containerPort: 16380}
+            {{- range $name, $port := $ports }}
+            - {name: {{ $name }}, containerPort: {{ $port }}}
+            {{- end }}
           # The kubelet's own HTTP probes can't present a client certificate.
           {{- $scheme := .Values.tls.existingSecret | empty | ternary "HTTP" "HTTPS" }}
           {{- if and .Values.tls.existingSecret (eq (include "fulmar.authClients" .) "yes") }}
