@@ -55,7 +55,7 @@ pub(crate) struct Settings {
     /// [default: 6379]
     #[arg(long, env = "FULMAR_PORT")]
     port: Option<u16>,
-    /// Also serve RESP at this port, where applications expect a Sentinel, such as 26379
+    /// Answer as a Sentinel at this port, such as 26379
     #[arg(long, value_name = "PORT", env = "FULMAR_SENTINEL_PORT")]
     sentinel_port: Option<u16>,
     /// Names by which clients of Sentinel ask for their master [default: mymaster]

@@ -29,6 +29,8 @@ pub enum DatagramKind {
     Heartbeat,
     /// The node with this id has a busy core, so its replies may be late.
     Busy,
+    /// A node tells its port for clients of Sentinel.
+    Sentinel,
 }
 
 /// A datagram that is undamaged and comes from a node with the secret.
@@ -62,6 +64,7 @@ impl DatagramKind {
             Self::Gossip => 1,
             Self::Heartbeat => 2,
             Self::Busy => 3,
+            Self::Sentinel => 4,
         }
     }
 
@@ -70,6 +73,7 @@ impl DatagramKind {
             1 => Some(Self::Gossip),
             2 => Some(Self::Heartbeat),
             3 => Some(Self::Busy),
+            4 => Some(Self::Sentinel),
             _ => None,
         }
     }

@@ -1,4 +1,4 @@
-"""A cluster's snapshots, and its answers to clients of Sentinel."""
+"""A cluster's snapshots."""
 
 import os
 import re
@@ -7,15 +7,11 @@ import signal
 import subprocess
 import time
 
-import redis
 from checks import check
 from cluster import Cluster, Node
-from cluster_clients import npm_folder
-from harness import Server, require, wait_until
+from harness import require, wait_until
 from keeping.data import fill, require_same, send_all, state
-from redis.sentinel import Sentinel
 
-HERE = os.path.dirname(os.path.abspath(__file__))
 ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
 
 
@@ -179,43 +175,6 @@ def a_refused_stop_pauses_nothing(context):
                               capture_output=True, text=True, timeout=30, check=False)
         require(done.returncode != 0 and "snapshots are off" in done.stderr, done.stderr)
         require("cmdstat_cluster|freeze" not in str(first.call("INFO", "commandstats")), "writes were paused")
-
-
-@check(timeout=100, **ONCE)
-def sentinel_clients_outlive_their_master(context):
-    """redis-py and ioredis write through a kill of the node that they were sent to."""
-    with Cluster(context, 3, start=False) as cluster:
-        for node in cluster.nodes:
-            node.flags["sentinel_port"] = node.port + 5
-        cluster.start()
-        addresses = [(node.host, node.flags["sentinel_port"]) for node in cluster.nodes]
-        sentinel = Sentinel(addresses, socket_timeout=5)
-        master, victim = sentinel.master_for("mymaster"), cluster.node_at(*sentinel.discover_master("mymaster"))
-        other = next(node for node in cluster.nodes if node is not victim)
-        ports = [str(port) for _, port in addresses]
-        ioredis = Server.spawn(["node", f"{HERE}/sentinel.cjs", npm_folder(), *ports])
-        with other.connect(30) as listener:
-            listener.ok("SUBSCRIBE", "+switch-master")
-            require(master.set("before", 1) and sentinel.discover_slaves("mymaster"), "no replicas")
-            wait_until(lambda: f"wrote at {victim.port}" in ioredis.output("stdout"), 30, "ioredis writes")
-            require(other.call("SENTINEL", "CKQUORUM", "mymaster").startswith(b"OK 3 usable"), "no quorum")
-            ids = [one["runid"] for one in sentinel.sentinels[cluster.nodes.index(victim)].sentinel_sentinels("mymaster")]
-            require(other.call("SENTINEL", "MYID").decode() in ids, "another id than the others tell")
-            master.wait(1, 5_000)
-            victim.kill()
-            while not listener.reply()[2].decode().startswith(f"mymaster {victim.host} {victim.port} "):
-                pass
-        deadline = time.monotonic() + 30
-        while True:
-            try:
-                require(master.incr("before") >= 2, "a write was lost")
-                break
-            except (redis.ConnectionError, redis.TimeoutError, redis.ResponseError):
-                require(time.monotonic() < deadline, "redis-py does not go on")
-                time.sleep(0.05)
-        count = ioredis.output("stdout").count("wrote")
-        wait_until(lambda: ioredis.output("stdout").count("wrote") > count + 10, 30, "ioredis goes on")
-        ioredis.kill()
 
 
 @check(timeout=100, **ONCE)

@@ -117,7 +117,12 @@ fn answer(
                 return Err(CommandError::HelloNeedsAuth);
             }
             client.apply_hello(version, name);
-            reply_hello(client, node.cluster().is_some(), reply);
+            let is_sentinel = sentinel::is_sentinel_for(client, &node.config());
+            reply_hello(
+                client,
+                info::mode(is_sentinel, node.cluster().is_some()),
+                reply,
+            );
         }
         ConnectionCommand::Auth { user, password } => {
             acl::authenticate(("AUTH", user, password), client, node.process(), now)?;
@@ -182,14 +187,20 @@ fn answer(
             acl::answer(command, client, node.process(), now, reply)?;
         }
         ConnectionCommand::Info { sections } => {
+            let config = node.config();
             let report = Report {
                 facts: node.facts(),
-                config: node.config(),
+                sentinel: sentinel::is_sentinel_for(client, &config)
+                    .then(|| sentinel::instances(client, node)),
+                config,
                 stats: node.stats(),
                 cluster: node.cluster(),
                 now,
             };
             reply.verbatim(&render_info(sections, &report));
+        }
+        ConnectionCommand::Role if sentinel::is_sentinel_for(client, &node.config()) => {
+            sentinel::reply_role(&node.config(), reply);
         }
         ConnectionCommand::Role => reply_role(client, reply),
         ConnectionCommand::Modules => reply.array(0),
@@ -259,7 +270,7 @@ fn answer(
     Ok(())
 }
 
-fn reply_hello(client: &ClientState, is_cluster: bool, reply: &mut dyn ReplySink) {
+fn reply_hello(client: &ClientState, mode: &str, reply: &mut dyn ReplySink) {
     reply.map(7);
     reply_text_pair("server", "redis", reply);
     reply_text_pair("version", REDIS_VERSION, reply);
@@ -270,7 +281,7 @@ fn reply_hello(client: &ClientState, is_cluster: bool, reply: &mut dyn ReplySink
     });
     reply.bulk(b"id");
     reply.integer(client.id.cast_signed());
-    reply_text_pair("mode", info::mode(is_cluster), reply);
+    reply_text_pair("mode", mode, reply);
     reply_text_pair("role", client.endpoint.role(), reply);
     reply.bulk(b"modules");
     reply.array(0);

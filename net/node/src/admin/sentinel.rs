@@ -6,13 +6,42 @@ use fulmar_protocol::{CommandError, ReplySink};
 
 use super::NodeHandle;
 use crate::client::state::ClientState;
-use crate::cluster::map::sentinel::Instance;
+use crate::cluster::map::sentinel::{Instance, quorum_of};
 use crate::cluster::map::view::ClusterView;
 use crate::host::socket::ClientAddress;
+use crate::locks::lock;
+use crate::report::facts::NodeConfig;
 
 fn hears_quorum(view: &ClusterView) -> bool {
     let topology = view.topology();
     topology.is_quorum(|id| (topology.rank(id)).is_some_and(|rank| view.members()[rank].is_heard()))
+}
+
+/// Whether the node calls itself a Sentinel to this client. A port that also serves as the master's must not.
+pub(super) fn is_sentinel_for(client: &ClientState, config: &NodeConfig) -> bool {
+    let is_separate = |port: &u16| ![config.port, config.tls.port].contains(port);
+    client
+        .address
+        .is_at_port(config.sentinel_port.filter(is_separate))
+}
+
+pub(super) fn reply_role(config: &NodeConfig, reply: &mut dyn ReplySink) {
+    reply.array(2);
+    reply.bulk(b"sentinel");
+    reply.array(config.sentinel_names.len());
+    for name in &config.sentinel_names {
+        reply.bulk(name.as_bytes());
+    }
+}
+
+/// The live nodes, the master first.
+pub(super) fn instances(client: &ClientState, node: &NodeHandle<'_, '_>) -> Vec<Instance> {
+    let Some(shared) = &node.process().cluster else {
+        return vec![Instance::own(client, node)];
+    };
+    node.cluster().map_or_else(Vec::new, |view| {
+        Instance::all_in(&view, &lock(&shared.sentinels).down, client.is_encrypted).collect()
+    })
 }
 
 pub(super) fn answer(
@@ -23,16 +52,16 @@ pub(super) fn answer(
 ) -> Result<(), CommandError> {
     let config = node.config();
     // StackExchange.Redis sends SENTINEL MASTERS to each server, and gives no keys to one that answers.
-    let is_at_sentinel = matches!(client.address, ClientAddress::Tcp { local, .. } if Some(local.port()) == config.sentinel_port);
+    let is_at_sentinel = client.address.is_at_port(config.sentinel_port);
     if (command, name) == (SentinelCommand::Master, None) && !is_at_sentinel {
         return Err(CommandError::unknown_command(&[b"SENTINEL", b"MASTERS"]));
     }
-    let all: Vec<Instance> = match node.cluster() {
-        Some(view) => Instance::all_in(&view, client.is_encrypted).collect(),
-        None if config.is_clustered => Vec::new(),
-        None => vec![Instance::own(client, node)],
-    };
+    let all = instances(client, node);
     let (master, replicas) = all.split_first().ok_or(CommandError::ClusterDown)?;
+    let shared = node.process().cluster.as_ref();
+    let sentinels = shared
+        .map(|shared| lock(&shared.sentinels).clone())
+        .unwrap_or_default();
     let names = config.sentinel_names.iter();
     let names: Vec<_> = names
         .filter(|one| name.is_none_or(|name| name == one.as_bytes()))
@@ -54,7 +83,11 @@ pub(super) fn answer(
             if name.is_none() {
                 reply.array(names.len());
             }
-            let quorum = (all.len() / 2 + 1).to_string();
+            let quorum = quorum_of(&all).to_string();
+            let flags = match master.member {
+                Some((id, _)) if sentinels.disconnected == Some(id) => "master,disconnected",
+                _ => "master",
+            };
             for name in names {
                 let more = [
                     ("name", name.as_str()),
@@ -63,7 +96,7 @@ pub(super) fn answer(
                     ("num-other-sentinels", &others_count),
                     ("quorum", &quorum),
                 ];
-                master.describe(("master", master.port), &more, reply);
+                master.describe((flags, master.port), &more, reply);
             }
         }
         SentinelCommand::Replicas => {
@@ -78,9 +111,16 @@ pub(super) fn answer(
                 .for_each(|one| one.describe(("slave", one.replica_port), &more, reply));
         }
         SentinelCommand::Sentinels => {
-            let others = all.iter().filter(|one| !one.is_own);
+            let port_of = |one: &Instance| match is_sentinel_for(client, &config) {
+                true => sentinels.ports.get(&one.member?).copied(),
+                false => Some(one.port),
+            };
+            let others = all
+                .iter()
+                .filter(|one| !one.is_own)
+                .filter_map(|one| Some((one, port_of(one)?)));
             reply.array(others.clone().count());
-            others.for_each(|one| one.describe(("sentinel", one.port), &[], reply));
+            others.for_each(|(one, port)| one.describe(("sentinel", port), &[], reply));
         }
         SentinelCommand::CheckQuorum => {
             let usable = format!("{} usable Sentinels.", all.len());
@@ -115,6 +155,7 @@ impl Instance {
                 config.port
             },
             replica_port: 0,
+            member: None,
             id: node.facts().run_id,
             is_own: true,
         }

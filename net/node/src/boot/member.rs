@@ -86,10 +86,7 @@ impl MemberParts {
         ports: Ports,
     ) -> MemberPorts {
         let resp_port = ports.resp;
-        let offset = |port: u16| match cluster.announce_port {
-            Some(announced) => announced.wrapping_add(port.wrapping_sub(resp_port)),
-            None => port,
-        };
+        let offset = |port| cluster.announced(port, resp_port);
         // A port that was configured also replaces the RESP port that older nodes give to their clients.
         let asked_port = cluster.client_port.and(self.client_port);
         let told_port = asked_port.unwrap_or(resp_port);

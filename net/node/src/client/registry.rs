@@ -387,6 +387,10 @@ impl Entry {
         lock(&self.state).is_encrypted
     }
 
+    pub(crate) fn is_at_port(&self, port: Option<u16>) -> bool {
+        lock(&self.state).address.is_at_port(port)
+    }
+
     pub(crate) fn is_at(&self, endpoint: Endpoint) -> bool {
         self.endpoint.load(Ordering::Relaxed) == endpoint.number()
     }

@@ -15,6 +15,7 @@ use super::operator_requests::Admin;
 use super::seeds::Seeds;
 use super::serving::{Serving, ServingLease};
 use super::view::Views;
+use crate::cluster::map::sentinel::Sentinels;
 use crate::config::cluster::ClusterConfig;
 use crate::link::connection_generations::ConnectionGenerations;
 use crate::link::detour_report::Detours;
@@ -70,6 +71,7 @@ pub(crate) struct Shared {
     pub(crate) seeds: Seeds,
     /// The nodes that are reached through others.
     pub(crate) detours: Detours,
+    pub(crate) sentinels: Mutex<Sentinels>,
     /// Counts events after which a WAIT may be complete.
     ack_generation: AtomicU64,
     /// The times of the last warnings about secrets, clusters and versions.
@@ -107,6 +109,7 @@ impl Shared {
             generations: ConnectionGenerations::default(),
             seeds: Seeds::default(),
             detours: Detours::default(),
+            sentinels: Mutex::default(),
             ack_generation: AtomicU64::new(0),
             warned_ms: Default::default(),
             addresses: Mutex::default(),

@@ -62,6 +62,12 @@ pub struct ClusterConfig {
 }
 
 impl ClusterConfig {
+    /// A port as clients reach it: `announce_port` shifts it as far as it shifts the RESP port.
+    pub(crate) fn announced(&self, port: u16, resp_port: u16) -> u16 {
+        port.wrapping_sub(resp_port)
+            .wrapping_add(self.announce_port.unwrap_or(resp_port))
+    }
+
     pub(crate) fn hang_ms(&self) -> u64 {
         u64::try_from(self.hang_timeout.as_millis()).unwrap_or(u64::MAX)
     }

@@ -91,10 +91,7 @@ impl Control<'_> {
         }
         (watch.announced_at, watch.was_overloaded) = (now, is_overloaded);
         let payload = [&own.0.to_le_bytes()[..], &[is_overloaded.into()]].concat();
-        let members = self.newest.iter().flat_map(|topology| topology.members());
-        for member in members.filter(|member| member.id != own) {
-            self.send_datagram(member.id, DatagramKind::Busy, &payload);
-        }
+        self.send_to_members(DatagramKind::Busy, &payload);
     }
 
     /// Handles another node's announcement.

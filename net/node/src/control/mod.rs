@@ -14,6 +14,7 @@ mod publish;
 mod readiness;
 pub(crate) mod remembered;
 mod restart;
+mod sentinel;
 pub(crate) mod state;
 mod tasks;
 mod users;
@@ -35,10 +36,10 @@ use self::discovery::Discovery;
 use self::founding::Founding;
 use self::readiness::WaitLog;
 use self::restart::Restart;
+use self::sentinel::SentinelWatch;
 use self::state::State;
 use self::users::UsersExchange;
 use crate::cluster::board::Work;
-use crate::cluster::map::sentinel::Instance;
 use crate::cluster::operator_requests::{AdminRequest, AdminStatus};
 use crate::cluster::serving::Serving;
 use crate::cluster::shared::Shared;
@@ -96,8 +97,7 @@ pub(crate) struct Control<'n> {
     check_at: Time,
     timer_at: Option<Time>,
     silent: Vec<NodeId>,
-    /// The node that clients of Sentinel use, without and with TLS.
-    masters: [Option<Instance>; 2],
+    sentinel: SentinelWatch,
     users_exchange: UsersExchange,
     /// The last published status for operators.
     admin_status: AdminStatus,
@@ -148,7 +148,7 @@ impl<'n> Control<'n> {
             check_at: Time(0),
             timer_at: None,
             silent: Vec::new(),
-            masters: [None, None],
+            sentinel: SentinelWatch::default(),
             users_exchange: UsersExchange::default(),
             admin_status: AdminStatus::default(),
             wait_log: WaitLog::default(),
@@ -192,6 +192,9 @@ impl<'n> Control<'n> {
             Ok(datagram) if datagram.kind == DatagramKind::Busy => {
                 self.handle_busy(datagram.payload, now);
             }
+            Ok(datagram) if datagram.kind == DatagramKind::Sentinel => {
+                self.handle_sentinel(datagram.payload);
+            }
             // The membership counts damaged, forged and foreign datagrams.
             _ if self.discovery.has_address() => {
                 self.discovery.membership.handle_datagram(bytes, now);
@@ -224,6 +227,7 @@ impl<'n> Control<'n> {
 
     /// Does all work that is due.
     pub(crate) fn turn(&mut self, now: Time, dispatcher: &mut Dispatcher<'n>) -> Wanted {
+        self.watch_master(dispatcher);
         self.has_input |= self.shared.board.has_reports.swap(false, Ordering::Acquire);
         if !self.has_input && now < self.check_at && !self.shared.has_messages() {
             return Wanted::default();
@@ -262,6 +266,8 @@ impl<'n> Control<'n> {
         self.publish_state(now);
         self.shared.lease.renew(now);
         self.publish_status(now);
+        self.note_members_down();
+        self.greet_sentinels(now);
         if self.shared.is_starting.load(Ordering::Relaxed) && !self.has_work() {
             self.shared.is_starting.store(false, Ordering::Release);
         }
@@ -385,6 +391,13 @@ impl<'n> Control<'n> {
             self.udp.send_to(&datagram, to);
         }
         self.is_view_old |= self.discovery.follow_gossip(self.shared);
+    }
+
+    fn send_to_members(&self, kind: DatagramKind, payload: &[u8]) {
+        let members = self.newest.iter().flat_map(|topology| topology.members());
+        for member in members.filter(|member| member.id != self.shared.own) {
+            self.send_datagram(member.id, kind, payload);
+        }
     }
 
     fn send_datagram(&self, to: NodeId, kind: DatagramKind, payload: &[u8]) {

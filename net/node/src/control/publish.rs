@@ -6,19 +6,16 @@ use std::sync::atomic::Ordering;
 use fulmar_cluster::coordinator::Serving as ServingState;
 use fulmar_cluster::membership::Identity;
 use fulmar_cluster::{NodeId, Time, Topology};
-use fulmar_protocol::command::Publication;
 use fulmar_shard::Bug;
 
 use super::tasks::Task;
 use super::{Control, readiness as waiting};
 use crate::cluster::map::endpoint::{MemberPorts, MemberView};
-use crate::cluster::map::sentinel::Instance;
 use crate::cluster::map::view::{ClusterStatus, ClusterView};
 use crate::cluster::operator_requests::AdminStatus;
 use crate::cluster::serving::Serving;
 use crate::cluster::view::View;
 use crate::forward::forwards::DEFERRED_MS_MAX;
-use crate::process::Process;
 
 /// After this time clients are sent to a new owner even if it has not shown that it has the topology.
 pub(super) const INFORM_MS_MAX: u64 = 500;
@@ -85,33 +82,6 @@ impl Control<'_> {
         Some(text)
     }
 
-    /// Tells the clients of Sentinel if they should use another node.
-    fn announce_master(&mut self, view: &ClusterView) {
-        let Process {
-            pubsub,
-            pushes,
-            config,
-            ..
-        } = self.process;
-        for (master, is_encrypted) in self.masters.iter_mut().zip([false, true]) {
-            let Some(next) = Instance::all_in(view, is_encrypted).next() else {
-                continue;
-            };
-            let switch = |name: &String| master.as_ref()?.switch_to(&next, name);
-            for text in config.sentinel_names.iter().filter_map(switch) {
-                let message = Publication {
-                    is_sharded: false,
-                    channel: b"+switch-master",
-                    message: text.as_bytes(),
-                };
-                pubsub.publish_here(pushes, &message, |client| {
-                    client.is_encrypted() == is_encrypted
-                });
-            }
-            *master = Some(next);
-        }
-    }
-
     /// Publishes the state of this node and a new view, if these have changed.
     pub(super) fn publish_state(&mut self, now: Time) {
         (self.shared.overload_ms).store(self.coordinator.overload_ms(), Ordering::Relaxed);
@@ -168,14 +138,14 @@ impl Control<'_> {
                 tracing::info!("all copies are complete");
                 self.shared.admin.mark_synced();
             }
-            self.announce_master(&view);
             let view = Arc::new(View::new(view, before.as_deref()));
             view.mark_informed(|member| self.coordinator.has_shown(member, view.topology()));
             if self.tasks.iter().any(Task::is_install) {
                 view.mark_superseded();
             }
             self.published = Some((now, Arc::clone(&view)));
-            self.shared.views.publish(view);
+            self.shared.views.publish(Arc::clone(&view));
+            self.announce_master(&view.cluster);
             self.shared.bump_ack_generation();
             self.wake_all = true;
         }

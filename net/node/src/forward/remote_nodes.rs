@@ -709,6 +709,12 @@ impl<'n> RemoteNodes<'n> {
             .writer(remote.link_for(Purpose::Control), self.now)
     }
 
+    /// Asks for the link of these messages. Returns whether it is open.
+    pub(crate) fn want_control_link(&mut self, node: NodeId) -> bool {
+        self.links
+            .want(Remote::Node(node).link_for(Purpose::Control), self.now)
+    }
+
     pub(crate) fn take_wanted_links(&mut self) -> Vec<LinkName> {
         self.links.take_wanted(self.now)
     }

@@ -81,6 +81,13 @@ pub enum ClientAddress {
     Unix(Arc<str>),
 }
 
+impl ClientAddress {
+    /// Whether the client has connected to this port.
+    pub(crate) fn is_at_port(&self, port: Option<u16>) -> bool {
+        matches!(self, Self::Tcp { local, .. } if Some(local.port()) == port)
+    }
+}
+
 impl fmt::Display for ClientAddress {
     /// The client's end, as in CLIENT LIST.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -22,6 +22,7 @@ pub(crate) fn report(process: &Process, now: Now) -> Report {
         config: node_config(process),
         stats: node_stats(process),
         cluster: cluster_view(process),
+        sentinel: None,
         now,
     }
 }

@@ -11,6 +11,7 @@ use fulmar_protocol::REDIS_VERSION;
 use fulmar_shard::Now;
 
 use super::facts::{NodeConfig, NodeFacts, NodeStats};
+use crate::cluster::map::sentinel::Instance;
 use crate::cluster::map::view::ClusterView;
 use crate::snapshots::stats::Persistence;
 
@@ -24,6 +25,8 @@ pub(crate) struct Report {
     pub config: NodeConfig,
     pub stats: NodeStats,
     pub cluster: Option<Arc<ClusterView>>,
+    /// For a client at the Sentinel port: the live nodes, the master first.
+    pub sentinel: Option<Vec<Instance>>,
     pub now: Now,
 }
 
@@ -63,7 +66,12 @@ pub(crate) fn render_info(names: &[&[u8]], report: &Report) -> String {
         names.is_empty() || asks("default"),
     );
     let mut out = String::new();
-    for (title, is_default, write) in SECTIONS {
+    let sentinel: Option<Section> =
+        report
+            .sentinel
+            .is_some()
+            .then_some(("Sentinel", true, write_sentinel));
+    for (title, is_default, write) in SECTIONS.into_iter().chain(sentinel) {
         if all || asks(title) || (default && is_default) {
             if !out.is_empty() {
                 out.push_str("\r\n");
@@ -77,9 +85,13 @@ pub(crate) fn render_info(names: &[&[u8]], report: &Report) -> String {
     out
 }
 
-/// Redis's word for a node with or without a cluster.
-pub(crate) const fn mode(is_cluster: bool) -> &'static str {
-    if is_cluster { "cluster" } else { "standalone" }
+/// Redis's word for the kind of server.
+pub(crate) const fn mode(is_sentinel: bool, is_cluster: bool) -> &'static str {
+    match (is_sentinel, is_cluster) {
+        (true, _) => "sentinel",
+        (_, true) => "cluster",
+        _ => "standalone",
+    }
 }
 
 pub(crate) fn field(out: &mut String, name: &str, value: impl fmt::Display) -> fmt::Result {
@@ -90,7 +102,11 @@ fn write_server(report: &Report, out: &mut String) -> fmt::Result {
     let facts = &report.facts;
     field(out, "redis_version", REDIS_VERSION)?;
     field(out, "fulmar_version", FULMAR_VERSION)?;
-    field(out, "redis_mode", mode(report.cluster.is_some()))?;
+    field(
+        out,
+        "redis_mode",
+        mode(report.sentinel.is_some(), report.cluster.is_some()),
+    )?;
     field(out, "os", &facts.operating_system)?;
     field(out, "arch_bits", usize::BITS)?;
     field(out, "multiplexing_api", facts.multiplexing_api)?;
@@ -196,6 +212,24 @@ fn write_replication(report: &Report, out: &mut String) -> fmt::Result {
     }
     field(out, "role", "master")?;
     field(out, "connected_slaves", 0)
+}
+
+fn write_sentinel(report: &Report, out: &mut String) -> fmt::Result {
+    let Some(live @ [Instance { host, port, .. }, ..]) = report.sentinel.as_deref() else {
+        return field(out, "sentinel_masters", 0);
+    };
+    let names = &report.config.sentinel_names;
+    field(out, "sentinel_masters", names.len())?;
+    for (number, name) in names.iter().enumerate() {
+        write!(out, "master{number}:name={name},status=ok,")?;
+        write!(
+            out,
+            "address={host}:{port},slaves={},sentinels={}\r\n",
+            live.len() - 1,
+            live.len()
+        )?;
+    }
+    Ok(())
 }
 
 fn write_cpu(report: &Report, out: &mut String) -> fmt::Result {

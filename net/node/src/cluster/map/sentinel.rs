@@ -1,9 +1,27 @@
 //! The members as clients of Sentinel see them.
 
+use std::collections::BTreeMap;
+
+use fulmar_cluster::{Incarnation, Member, NodeId};
 use fulmar_protocol::ReplySink;
 
 use super::endpoint::MemberView;
 use super::view::ClusterView;
+
+/// What a Sentinel knows beyond the cluster's view.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sentinels {
+    /// The `--sentinel-port` of other members.
+    pub(crate) ports: BTreeMap<(NodeId, Incarnation), u16>,
+    /// The members that fell silent and were not heard since. The view gives them more time whenever this node runs late.
+    pub(crate) down: Vec<NodeId>,
+    /// The master, while the link to it is broken.
+    pub(crate) disconnected: Option<NodeId>,
+}
+
+pub(crate) fn quorum_of(live: &[Instance]) -> usize {
+    live.len() / 2 + 1
+}
 
 /// A live node as a client reaches it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,14 +29,22 @@ pub(crate) struct Instance {
     pub(crate) host: String,
     pub(crate) port: u16,
     pub(crate) replica_port: u16,
+    /// `None` for a single server.
+    pub(crate) member: Option<(NodeId, Incarnation)>,
     pub(crate) id: String,
     pub(crate) is_own: bool,
 }
 
 impl Instance {
     /// The live members, by seniority.
-    pub(crate) fn all_in(view: &ClusterView, is_encrypted: bool) -> impl Iterator<Item = Self> {
-        let is_live = |(_, one): &(_, &MemberView)| one.is_heard() && !one.host().is_empty();
+    pub(crate) fn all_in(
+        view: &ClusterView,
+        down: &[NodeId],
+        is_encrypted: bool,
+    ) -> impl Iterator<Item = Self> {
+        let is_live = |(member, one): &(&Member, &MemberView)| {
+            one.is_heard() && !one.host().is_empty() && !down.contains(&member.id)
+        };
         let members = view.topology().members().iter().zip(view.members());
         members.filter(is_live).map(move |(member, one)| {
             let ports = one.ports();
@@ -27,16 +53,11 @@ impl Instance {
                 port: (ports.tls.filter(|_| is_encrypted).or(ports.replaced_resp))
                     .unwrap_or(ports.resp),
                 replica_port: ports.replica,
+                member: Some((member.id, member.incarnation)),
                 id: format!("{}{}{:08}", view.topology().cluster(), member.id, 0),
                 is_own: member.id == view.own(),
             }
         })
-    }
-
-    /// The message of `+switch-master`, if `next` is another node.
-    pub(crate) fn switch_to(&self, next: &Self, name: &str) -> Option<String> {
-        let [old, new] = [self, next].map(|one| format!("{} {}", one.host, one.port));
-        (old != new).then(|| format!("{name} {old} {new}"))
     }
 
     pub(crate) fn describe(

@@ -1,0 +1,125 @@
+"""What the Sentinel port tells, and real clients that follow it to a new master."""
+
+import contextlib
+import sys
+import time
+from pathlib import Path
+
+from checks import check
+from cluster import Cluster
+from cluster_clients import npm_folder
+from harness import Server, require, wait_until
+from redis_py import equal
+from resp import Connection
+
+WRITER = Path(__file__).with_name("writer")
+ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
+
+
+@contextlib.contextmanager
+def three_sentinels(context):
+    with Cluster(context, 3, start=False) as cluster:
+        for node in cluster.nodes:
+            node.flags["sentinel_port"] = node.port + 5
+        cluster.start()
+        yield cluster
+
+
+def ask(node, *args):
+    with Connection(node.flags["sentinel_port"]) as link:
+        return link.ok(*args)
+
+
+def fields(reply):
+    return {name.decode(): value for name, value in zip(reply[::2], reply[1::2], strict=True)}
+
+
+def master_of(cluster):
+    host, port = ask(cluster.live()[0], "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+    return cluster.node_at(host.decode(), int(port))
+
+
+@check(timeout=60, **ONCE)
+def the_port_is_a_sentinel(context):
+    """It says so and names its like. The RESP port does neither."""
+    with three_sentinels(context) as cluster:
+        node, *others = cluster.nodes
+        equal(ask(node, "ROLE"), [b"sentinel", [b"mymaster"]], "ROLE")
+        equal(fields(ask(node, "HELLO", 2))["mode"], b"sentinel", "HELLO")
+        host, port = master_of(cluster).address
+        for line in ("redis_mode:sentinel", f"master0:name=mymaster,status=ok,address={host}:{port},slaves=2,sentinels=3"):
+            require(line in ask(node, "INFO").decode().splitlines(), f"INFO lacks {line}")
+        equal((node.call("ROLE")[0], node.info("server")["redis_mode"]), (b"master", "cluster"), "the RESP port")
+        require(ask(node, "SENTINEL", "CKQUORUM", "mymaster").startswith(b"OK 3 usable"), "no quorum")
+        equal(len(ask(node, "SENTINEL", "REPLICAS", "mymaster")), 2, "replicas")
+
+        def named():
+            return {one["runid"]: int(one["port"]) for one in map(fields, ask(node, "SENTINEL", "SENTINELS", "mymaster"))}
+
+        ports = {ask(other, "SENTINEL", "MYID"): other.flags["sentinel_port"] for other in others}
+        wait_until(lambda: named() == ports, 10, "the other Sentinels are named with their ports")
+
+
+@check(timeout=60, **ONCE)
+def a_dead_master_is_flagged_and_announced(context):
+    with three_sentinels(context) as cluster:
+        victim = master_of(cluster)
+        other = next(node for node in cluster.nodes if node is not victim)
+
+        def flags():
+            return fields(ask(other, "SENTINEL", "MASTER", "mymaster"))["flags"]
+
+        with Connection(other.flags["sentinel_port"], 30) as listener, other.connect(30) as application:
+            listener.ok("PSUBSCRIBE", "*")
+            application.ok("PSUBSCRIBE", "*")
+            equal(flags(), b"master", "flags of a live master")
+            victim.kill()
+            wait_until(lambda: flags() == b"master,disconnected", 10, "the master is flagged before it is replaced")
+            events = [b" ".join(listener.reply()[2:]).decode() for _ in range(3)]
+            old = f"mymaster {victim.host} {victim.port}"
+            new = b" ".join(ask(other, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")).decode()
+            equal(events, [f"+sdown master {old}", f"+odown master {old} #quorum 2/2", f"+switch-master {old} {new}"], "events")
+            equal(application.reply()[2], b"+switch-master", "the first event at the RESP port")
+            wait_until(lambda: flags() == b"master", 10, "the new master has no flag")
+            # After a stall of its own, a node gives all others a new chance to be heard.
+            other.pause()
+            time.sleep(1)
+            other.resume()
+            for _ in range(50):
+                require(ask(other, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")[1] != b"%d" % victim.port, "the dead master is back")
+                time.sleep(0.01)
+
+
+@check(timeout=120, **ONCE)
+def clients_outlive_their_master(context):
+    """Five libraries write through a kill of the master and a rolling restart."""
+    commands = {
+        "redis-py": [sys.executable, f"{WRITER}.py"], "redis-rb": ["ruby", f"{WRITER}.rb"], "phpredis": ["php", f"{WRITER}.php"],
+        "ioredis": ["node", f"{WRITER}.cjs", npm_folder(), "ioredis"], "node-redis": ["node", f"{WRITER}.cjs", npm_folder(), "redis"],
+    }
+    with three_sentinels(context) as cluster, contextlib.ExitStack() as running:
+        ports = [str(node.flags["sentinel_port"]) for node in cluster.nodes]
+        writers = {name: Server.spawn([*command, *ports]) for name, command in commands.items()}
+        for writer in writers.values():
+            running.callback(writer.kill)
+
+        def require_writes(when):
+            for name, writer in writers.items():
+                count = writer.output("stdout").count("wrote") + 3
+                wait_until(lambda writer=writer, count=count: writer.output("stdout").count("wrote") > count, 30, f"{name} writes {when}")
+
+        require_writes("at first")
+        victim = master_of(cluster)
+        with victim.connect() as link:
+            link.ok("SET", "before", 1)
+            equal(link.call("WAIT", 1, 5_000), 1, "WAIT")
+        victim.kill()
+        require_writes("after the kill")
+        victim.start()
+        for node in cluster.nodes:
+            cluster.wait_ready()
+            node.terminate()
+            require_writes(f"without {node}")
+            node.start()
+        cluster.wait_ready()
+        equal(master_of(cluster).call("GET", "before"), b"1", "a confirmed write")

@@ -1,0 +1,155 @@
+//! Does the work of a Sentinel: watches the master, greets the other Sentinels, and tells clients of changes.
+
+use bytes::{Buf, BufMut, TryGetError};
+use fulmar_cluster::datagram::DatagramKind;
+use fulmar_cluster::{Incarnation, NodeId, Time};
+use fulmar_protocol::command::Publication;
+
+use super::Control;
+use crate::cluster::map::sentinel::{Instance, quorum_of};
+use crate::cluster::map::view::ClusterView;
+use crate::dispatch::Dispatcher;
+use crate::locks::lock;
+
+/// Greetings are repeated, since datagrams get lost.
+const GREETING_INTERVAL_MS: u64 = 2_000;
+/// The only event that subscribers at other ports get, too.
+const SWITCH_MASTER: &str = "+switch-master";
+
+#[derive(Default)]
+pub(super) struct SentinelWatch {
+    /// The master as clients reach it, without and with TLS.
+    masters: [Option<Instance>; 2],
+    greets_at: Time,
+}
+
+impl Control<'_> {
+    /// Keeps a link to the master, whose end shows a crash long before missing heartbeats do. Clients ask at once, and
+    /// node-redis would dial a dead master for ever unless it is flagged.
+    pub(super) fn watch_master(&self, dispatcher: &mut Dispatcher<'_>) {
+        if self.process.config.sentinel_port.is_some()
+            && let Some(nodes) = dispatcher.nodes_mut()
+        {
+            let master = self.sentinel.masters[0].as_ref().and_then(|one| one.member);
+            lock(&self.shared.sentinels).disconnected = master
+                .map(|(node, _)| node)
+                .filter(|&node| node != self.shared.own && !nodes.want_control_link(node));
+        }
+    }
+
+    pub(super) fn note_members_down(&mut self) {
+        let (Some(view), Some(decided)) = (self.shared.views.current(), self.coordinator.decided())
+        else {
+            return;
+        };
+        let before = lock(&self.shared.sentinels).down.clone();
+        // The view may still have a member that was just removed.
+        let is_unheard = |node| {
+            decided.member(node).is_none()
+                || self.coordinator.unheard_members().any(|one| one == node)
+        };
+        let is_down = |node: &NodeId| {
+            self.silent.contains(node) || before.contains(node) && is_unheard(*node)
+        };
+        let members = view.topology().members().iter().map(|member| member.id);
+        let down: Vec<_> = members.filter(is_down).collect();
+        if down != before {
+            lock(&self.shared.sentinels).down = down;
+            self.announce_master(&view.cluster);
+        }
+    }
+
+    pub(super) fn greet_sentinels(&mut self, now: Time) {
+        let (shared, config) = (self.shared, &self.process.config);
+        let Some(port) = config
+            .sentinel_port
+            .filter(|_| now >= self.sentinel.greets_at)
+        else {
+            return;
+        };
+        self.sentinel.greets_at = now.plus_ms(GREETING_INTERVAL_MS);
+        let mut greeting = Vec::new();
+        greeting.put_u64_le(shared.own.0);
+        greeting.put_u64_le(shared.incarnation.0);
+        greeting.put_u16_le(shared.config.announced(port, self.process.port));
+        self.send_to_members(DatagramKind::Sentinel, &greeting);
+    }
+
+    pub(super) fn handle_sentinel(&mut self, greeting: &[u8]) {
+        let (Ok((node, incarnation, port)), Some(topology)) =
+            (decode_greeting(greeting), &self.newest)
+        else {
+            return;
+        };
+        if !topology.is_life_of(node, incarnation) {
+            return;
+        }
+        let ports = &mut lock(&self.shared.sentinels).ports;
+        if ports.insert((node, incarnation), port).is_none() {
+            ports.retain(|&(node, incarnation), _| topology.is_life_of(node, incarnation));
+            // It may have dropped this node's greeting, before it knew the members.
+            self.sentinel.greets_at = Time(0);
+            self.has_input = true;
+        }
+    }
+
+    /// Tells clients if they should use another node. They then ask for it, so the view must be published.
+    pub(super) fn announce_master(&mut self, view: &ClusterView) {
+        self.sentinel.greets_at = Time(0);
+        for is_encrypted in [false, true] {
+            let live: Vec<_> =
+                Instance::all_in(view, &lock(&self.shared.sentinels).down, is_encrypted).collect();
+            let master = &mut self.sentinel.masters[usize::from(is_encrypted)];
+            let Some(old) = live.first().and_then(|new| master.replace(new.clone())) else {
+                continue;
+            };
+            for name in &self.process.config.sentinel_names {
+                for (channel, text) in events(name, &old, &live) {
+                    self.publish_event(channel, &text, is_encrypted);
+                }
+            }
+        }
+    }
+
+    fn publish_event(&self, channel: &str, text: &str, is_encrypted: bool) {
+        let process = self.process;
+        let message = Publication {
+            is_sharded: false,
+            channel: channel.as_bytes(),
+            message: text.as_bytes(),
+        };
+        process
+            .pubsub
+            .publish_here(&process.pushes, &message, |client| {
+                client.is_encrypted() == is_encrypted
+                    && (channel == SWITCH_MASTER || client.is_at_port(process.config.sentinel_port))
+            });
+    }
+}
+
+fn decode_greeting(mut bytes: &[u8]) -> Result<(NodeId, Incarnation, u16), TryGetError> {
+    Ok((
+        NodeId(bytes.try_get_u64_le()?),
+        Incarnation(bytes.try_get_u64_le()?),
+        bytes.try_get_u16_le()?,
+    ))
+}
+
+/// The channels and messages that tell of the change from the master `old` to the first of `live`.
+fn events(name: &str, old: &Instance, live: &[Instance]) -> Vec<(&'static str, String)> {
+    let address = |one: &Instance| format!("{} {}", one.host, one.port);
+    let (old, new) = (address(old), address(&live[0]));
+    let mut events = Vec::new();
+    if live.iter().all(|one| address(one) != old) {
+        let (count, quorum) = (live.len(), quorum_of(live));
+        events.push(("+sdown", format!("master {name} {old}")));
+        events.push((
+            "+odown",
+            format!("master {name} {old} #quorum {count}/{quorum}"),
+        ));
+    }
+    if old != new {
+        events.push((SWITCH_MASTER, format!("{name} {old} {new}")));
+    }
+    events
+}
