@@ -168,6 +168,8 @@ impl Attempts {
             {
                 return Decision::Redirect(asked.into());
             }
+            // It may have been executed, and can be repeated.
+            Outcome::Answered(Value::Null) => return Decision::Redirect(asked.into()),
             Outcome::Answered(Value::Error(error)) => match error.moved_to(asked) {
                 Some(address) => self.redirect(address, asked, unanswered.0.clone(), options),
                 None if error.is_temporary() && !error.is_outcome_unknown() => {

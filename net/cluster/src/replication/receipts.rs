@@ -12,6 +12,7 @@ use hashbrown::HashMap;
 use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
 
+use super::history::Fork;
 use super::limits::{RECEIPT_MS_MAX, RECEIPT_REPLY_BYTES_MAX};
 use crate::{Range, Seq, Time};
 
@@ -50,6 +51,8 @@ pub enum Fate<'a> {
     Executed(&'a [u8]),
     /// It will never be executed. Nor was it, if it was sent less than so many milliseconds ago.
     Cancelled(u64),
+    /// It may have been executed, and executing it twice gives the same result.
+    Repeatable,
     /// It may have been executed.
     Unknown,
 }
@@ -63,6 +66,8 @@ struct Filed {
     writes: SmallVec<[(Range, Seq); 1]>,
     reply: SmallVec<[u8; 24]>,
     is_idempotent: bool,
+    /// A failover may have lost the write, which is idempotent.
+    is_repeatable: bool,
 }
 
 impl Filed {
@@ -153,6 +158,7 @@ impl Receipts {
             .get(&id.slot)
             .filter(|filed| filed.sequence == id.sequence)
         {
+            Some(filed) if filed.is_repeatable => Fate::Repeatable,
             Some(filed) if !filed.has(range) => Fate::Cancelled(known_ms),
             Some(filed) if !filed.reply.is_empty() => Fate::Executed(&filed.reply),
             _ => Fate::Unknown,
@@ -210,13 +216,19 @@ impl Receipts {
         })
     }
 
-    /// Withdraws the receipts of writes that `is_lost` names. It is also told whether the write is idempotent.
-    pub(super) fn withdraw(&mut self, is_lost: impl Fn((Range, Seq), bool) -> bool) {
+    /// Withdraws the receipts of writes that promoted copies lack. `fork_of` tells where such a copy begins its term.
+    /// If it may or may not have a write, only an idempotent one is to be repeated.
+    pub(super) fn withdraw(&mut self, fork_of: impl Fn(Range) -> Option<Fork>) {
         for filed in self.by_slot.values_mut() {
             self.bytes -= filed.bytes();
-            filed
-                .writes
-                .retain(|write| !is_lost(*write, filed.is_idempotent));
+            filed.writes.retain(|(range, seq)| {
+                let Some(fork) = fork_of(*range).filter(|fork| *seq > fork.seq) else {
+                    return true;
+                };
+                let may_be_there = *seq <= fork.start;
+                filed.is_repeatable |= may_be_there && filed.is_idempotent;
+                may_be_there
+            });
             self.bytes += filed.bytes();
         }
     }
@@ -236,6 +248,7 @@ impl Receipts {
                 writes: SmallVec::new(),
                 reply: SmallVec::new(),
                 is_idempotent,
+                is_repeatable: false,
             }
         });
         let bytes_before = filed.bytes();
@@ -245,6 +258,7 @@ impl Receipts {
             (filed.sequence, filed.number, filed.at) = (id.sequence, self.last_number, now);
             (filed.writes, filed.reply, filed.is_idempotent) =
                 (SmallVec::new(), SmallVec::new(), is_idempotent);
+            filed.is_repeatable = false;
         }
         if let Some(write) =
             write.filter(|write| filed.sequence == id.sequence && !filed.has(write.0))
@@ -297,6 +311,8 @@ impl Receipts {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replication::history::PrimaryTerm;
+    use crate::{Epoch, Incarnation, NodeId};
 
     fn id(slot: u64, sequence: u32) -> WriteId {
         WriteId {
@@ -376,8 +392,47 @@ mod tests {
             1,
         );
         file(&mut receipts, id(2, 1), b":1\r\n", 2);
-        receipts.withdraw(|(_, seq), _| seq > Seq(1));
+        receipts.withdraw(|_| Some(fork(1, 1)));
         assert_eq!(ask(&mut receipts, id(1, 1), 0), Fate::Unknown);
         assert_eq!(ask(&mut receipts, id(2, 1), 0), CANCELLED);
+    }
+
+    #[test]
+    fn a_write_that_a_promoted_copy_may_have_is_not_called_cancelled() {
+        let mut receipts = Receipts::new(1 << 20);
+        for n in 1..=3 {
+            let receipt = Receipt {
+                id: id(n, 1),
+                reply: b"+OK\r\n",
+                is_idempotent: true,
+            };
+            receipts.file(receipt, (Range::of(b"a"), Seq(n)), Time(n));
+        }
+        file(&mut receipts, id(4, 1), b":1\r\n", 2);
+        receipts.withdraw(|_| Some(fork(1, 2)));
+        let fates = [
+            Fate::Executed(b"+OK\r\n"),
+            Fate::Repeatable,
+            CANCELLED,
+            Fate::Executed(b":1\r\n"),
+        ];
+        for (n, fate) in (1..).zip(fates) {
+            assert_eq!(ask(&mut receipts, id(n, 1), 0), fate);
+        }
+    }
+
+    fn fork(seq: u64, start: u64) -> Fork {
+        let primary_term = PrimaryTerm {
+            term: Epoch(2),
+            primary: NodeId(1),
+            incarnation: Incarnation(1),
+            number: 1,
+        };
+        Fork {
+            primary_term,
+            seq: Seq(seq),
+            start: Seq(start),
+            is_branch: false,
+        }
     }
 }

@@ -140,15 +140,17 @@ impl Replication {
         }
     }
 
-    /// A promoted copy may have receipts whose writes never came. Where that is uncertain, only an idempotent write is to be repeated.
+    /// A promoted copy may have receipts whose writes never came.
     fn withdraw_receipts(&self, promoted: &RangeSet, store: &mut dyn Store) {
         let Some(receipts) = store.receipts_mut().filter(|_| !promoted.is_empty()) else {
             return;
         };
-        receipts.withdraw(|(range, seq), is_idempotent| {
-            let copy = self.copies.get(range).filter(|_| promoted.contains(range));
-            let fork = copy.and_then(|copy| copy.history.last());
-            fork.is_some_and(|fork| seq > if is_idempotent { fork.seq } else { fork.start })
+        receipts.withdraw(|range| {
+            let copy = self
+                .copies
+                .get(range)
+                .filter(|_| promoted.contains(range))?;
+            copy.history.last().copied()
         });
     }
 

@@ -28,6 +28,7 @@ fn receipt(call: &mut Call<'_>) -> Replied {
     {
         Fate::Executed(reply) => call.reply.bulk(reply),
         Fate::Cancelled(known_ms) => call.reply.integer(known_ms.cast_signed()),
+        Fate::Repeatable => call.reply.null(),
         Fate::Unknown => return Err(CommandError::OutcomeUnknown),
     }
     Ok(())

@@ -122,6 +122,10 @@ pub(crate) fn check_errors(
                     traits.may_take_much && timeline.was_struck(case),
                 )
                 || excuse(
+                    Excuse::RefusedRepeat,
+                    traits.stores && timeline.has_failed_over(case) && timeline.was_full(case),
+                )
+                || excuse(
                     Excuse::PartialWrite,
                     has_several_slots(case)
                         && (timeline.was_stopping(case) || case.keys.is_none() && is_disturbed()),

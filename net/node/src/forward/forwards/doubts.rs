@@ -198,6 +198,12 @@ impl Forwards {
                 doubt.unasked.pop();
                 return self.ask_next(doubt, now);
             }
+            // It may have been executed, and can be repeated.
+            Some(Token::Null) => {
+                doubt.write.note_lost();
+                doubt.unasked.pop();
+                return self.ask_next(doubt, now);
+            }
             Some(Token::Bulk(_)) if Bug::IgnoresReceipts.is_on() => {
                 doubt.unasked.pop();
                 return self.ask_next(doubt, now);
