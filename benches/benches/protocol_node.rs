@@ -28,6 +28,7 @@ const HEAD: ForwardHead = ForwardHead {
     },
     copy_reads: None,
     write_id: None,
+    database: 0,
 };
 
 fn open() -> Decoder {

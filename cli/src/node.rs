@@ -272,3 +272,9 @@ fn begin_tls(
     ClientConnection::new(Arc::new(config), name)
         .map_err(|error| NodeError::Login(error.to_string()))
 }
+
+/// A field in the reply to INFO.
+pub(crate) fn info_field<'i>(info: &'i str, name: &str) -> Option<&'i str> {
+    info.lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+}

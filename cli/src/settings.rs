@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use crate::log;
 use crate::size::Size;
 
+pub(crate) use self::choices::LayoutName;
 use choices::{DispatchMode, EvictionPolicy, IoChoice, MinorityMode, Switch, UnansweredWrites};
 pub(crate) use error::SettingsError;
 use password::Secret;
@@ -301,6 +302,9 @@ pub(crate) struct Settings {
     /// Replicas per key range, 0 to 3; the founding node's value applies to the whole cluster [default: 1]
     #[arg(long, value_name = "N", env = "FULMAR_REPLICAS")]
     replicas: Option<u8>,
+    /// How keys are laid out over the nodes; the founding node's value applies until `fulmar cluster layout` [default: spread]
+    #[arg(long, value_name = "LAYOUT", env = "FULMAR_LAYOUT")]
+    layout: Option<LayoutName>,
     /// Address to advertise to clients and other nodes [default: the first --bind address]
     #[arg(long, value_name = "HOST[:PORT]", env = "FULMAR_ANNOUNCE")]
     announce: Option<String>,

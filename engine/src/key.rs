@@ -56,9 +56,15 @@ impl Database {
     /// The default database.
     pub const FIRST: Self = Self(0);
 
-    /// The number that the index has for a range of it.
-    pub(crate) const fn range(self, range: u16) -> u16 {
+    /// The number that the index has for a range of it. Calls on one range take such a number.
+    pub const fn range(self, range: u16) -> u16 {
         (self.0 as u16) << RANGE_BITS | range
+    }
+
+    /// The part of the index that such a number stands for.
+    pub(crate) const fn part(number: u16) -> (Self, std::ops::Range<usize>) {
+        let (database, range) = Self::of_range(number);
+        (database, range as usize..range as usize + 1)
     }
 
     /// The database and the range that such a number stands for.
@@ -117,6 +123,12 @@ impl<'a> Key<'a> {
     #[inline]
     pub const fn range(&self) -> u16 {
         self.range
+    }
+
+    /// Its range without its database.
+    #[inline]
+    pub const fn plain_range(&self) -> u16 {
+        Database::of_range(self.range).1
     }
 
     /// Its hash.

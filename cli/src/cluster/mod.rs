@@ -3,6 +3,7 @@
 //! A thin client: it sends `CLUSTER` subcommands to a node and shows the replies. The nodes make all decisions, and
 //! continue without it.
 
+mod layout;
 mod progress;
 mod requests;
 mod status;
@@ -12,6 +13,7 @@ mod verify;
 use clap::{Args, Subcommand};
 
 use crate::node::NodeError;
+use crate::settings::LayoutName;
 use crate::tool::{Ending, Target};
 
 #[derive(Args)]
@@ -73,6 +75,15 @@ enum Command {
         #[arg(long)]
         no_wait: bool,
     },
+    /// Spread the keys over all nodes, or bring them together on one, while the cluster serves
+    Layout {
+        layout: LayoutName,
+        #[command(flatten)]
+        target: Target,
+        /// Return once the change is decided, before the keys have moved
+        #[arg(long)]
+        no_wait: bool,
+    },
     /// Turn the side of a partition that has permanently lost its quorum into a separate cluster
     Adopt {
         #[command(flatten)]
@@ -110,6 +121,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Ending, NodeError> {
             };
             progress::rebalance(target.connect()?, &wanted, !no_wait)
         }
+        Command::Layout {
+            layout,
+            target,
+            no_wait,
+        } => layout::run(target.connect()?, (*layout).into(), !no_wait),
         Command::Stop { target } => stop::run(target.connect()?),
         Command::Adopt { target } => progress::adopt(target.connect()?),
     }

@@ -134,10 +134,14 @@ pub(super) fn rebalance(mut node: Node, wanted: &Moves, waits: bool) -> Result<E
             node.ask::<()>(&["REBALANCE", "LIMIT", &limit.to_string()])?;
         }
     }
-    let is_cancelled = matches!(wanted, Moves::Cancel);
     if !waits {
         return Ok(Ending::Well);
     }
+    watch_moves(node, matches!(wanted, Moves::Cancel))
+}
+
+/// Shows the moves until they are over.
+pub(super) fn watch_moves(mut node: Node, is_cancelled: bool) -> Result<Ending, NodeError> {
     let mut line = Line::new()?;
     let mut calm = 0;
     loop {

@@ -27,6 +27,10 @@ pub(super) struct Status {
     /// Older nodes report none of the following.
     pub(super) waiting_for: Option<String>,
     pub(super) format_level: Option<u8>,
+    pub(super) layout: Option<String>,
+    pub(super) sole_primary: Option<String>,
+    #[serde(default)]
+    pub(super) inexact_failovers: u64,
     #[serde(default)]
     pub(super) writes_behind: u64,
     #[serde(default)]
@@ -182,6 +186,15 @@ fn write_all(
         writeln!(out, "{}", line.trim_end())?;
     }
     writeln!(out, "\nmoves:    {}", moves(&status.moves))?;
+    match (status.layout.as_deref(), &status.sole_primary) {
+        (_, Some(primary)) => writeln!(
+            out,
+            "layout:   whole: {primary} is the primary of all keys; nodes without ranges stand by"
+        )?,
+        (Some("whole"), None) => writeln!(out, "layout:   spread, on its way to whole")?,
+        (Some(name), None) => writeln!(out, "layout:   {name}")?,
+        (None, None) => {}
+    }
     let Shortage { copies, zones } = status.shortage;
     writeln!(
         out,
@@ -198,6 +211,12 @@ fn write_all(
             out,
             "behind:   failovers promoted copies on this node that lacked at least {} writes",
             status.writes_behind
+        )?;
+    }
+    if let count @ 1.. = status.inexact_failovers {
+        writeln!(
+            out,
+            "inexact:  this node took over {count} times before it had caught up, and may have parts of transactions"
         )?;
     }
     if let Some(level) = status
@@ -285,6 +304,9 @@ pub(super) mod tests {
             draining: false,
             failing_over: false,
             replicas_wanted: 1,
+            layout: None,
+            sole_primary: None,
+            inexact_failovers: 0,
             members: vec![member("a", 7_000), member("b", 7_010)],
             moves: Moves {
                 paused: false,

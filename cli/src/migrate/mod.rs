@@ -48,6 +48,7 @@ use fulmar_commands::rdb::Damage;
 pub(crate) use self::export::Export;
 pub(crate) use self::import::Import;
 use crate::node::NodeError;
+use crate::node::info_field;
 
 /// How long an import tries to reach a lost source, and to settle all doubts at the end.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -93,10 +94,4 @@ fn unix_ms() -> i64 {
 
 fn number<N: std::str::FromStr>(arg: &[u8]) -> Option<N> {
     str::from_utf8(arg).ok()?.parse().ok()
-}
-
-/// A field in the reply to INFO.
-fn info_field<'i>(info: &'i str, name: &str) -> Option<&'i str> {
-    info.lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }

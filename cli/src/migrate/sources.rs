@@ -22,7 +22,8 @@ pub(super) struct Sources {
 impl Sources {
     pub(super) fn ask(mut first: Pipeline) -> Done<Self> {
         let info: String = scan::ask(&mut first, &[b"INFO"])?;
-        let is_cluster = info_field(&info, "cluster_enabled") == Some("1");
+        let is_cluster = info_field(&info, "cluster_enabled") == Some("1")
+            || info_field(&info, "cluster_layout").is_some();
         let is_fulmar = info_field(&info, "fulmar_version").is_some();
         let owners = if is_cluster && !is_fulmar {
             let ranges: Vec<Vec<Value>> = scan::ask(&mut first, &[b"CLUSTER", b"SLOTS"])?;

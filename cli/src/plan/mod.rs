@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
+use crate::settings::LayoutName;
 use crate::size::Size;
 use model::{Limit, Load, Plan, Usage};
 
@@ -41,6 +42,9 @@ pub(crate) struct Arguments {
     /// Replicas per key range
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(0..=3))]
     replicas: u64,
+    /// How keys are laid out over the nodes
+    #[arg(long, default_value = "spread")]
+    layout: LayoutName,
     /// Total memory available to Fulmar on each node
     #[arg(long, value_name = "SIZE", default_value = "64GiB")]
     node_memory: Size,
@@ -94,6 +98,7 @@ impl Arguments {
             is_pipelined: self.pipelined,
             is_forwarded: self.forwarded,
             replicas: self.replicas,
+            is_whole: self.layout == LayoutName::Whole,
             node_bytes: self.node_memory.0,
             node_cores: self.node_cores,
             node_bits_per_second: self.node_network * 1e9,
@@ -128,11 +133,12 @@ fn write_report(load: &Load, plan: &Plan, out: &mut String) -> std::fmt::Result 
     )?;
     writeln!(
         out,
-        "a node     {} for items, of {} in all; start it with --shards {} --max-memory {}MiB",
+        "a node     {} for items, of {} in all; start it with --shards {} --max-memory {}MiB{}",
         gib(plan.node_data_bytes),
         gib(load.node_bytes as f64),
         load.node_cores,
-        load.limit_bytes() >> 20
+        load.limit_bytes() >> 20,
+        if load.is_whole { " --layout whole" } else { "" }
     )?;
     writeln!(
         out,

@@ -23,6 +23,8 @@ pub(super) struct Load {
     /// Clients don't know the cluster's map, so most operations are forwarded.
     pub(super) is_forwarded: bool,
     pub(super) replicas: u64,
+    /// One node is the primary of all keys.
+    pub(super) is_whole: bool,
     /// The memory of a node that Fulmar may use.
     pub(super) node_bytes: u64,
     pub(super) node_cores: u64,
@@ -52,6 +54,10 @@ pub(super) enum NoPlan {
     NodeTooSmall,
     #[error("256 nodes of this kind are not enough (limited by {0:?}); use larger nodes")]
     TooMany(Limit),
+    #[error(
+        "one node of this kind can't serve all keys (limited by {0:?}); use a larger one, or --layout spread"
+    )]
+    TooLargeForOne(Limit),
 }
 
 /// The usage with this number of nodes.
@@ -129,6 +135,9 @@ impl Load {
                         after_loss: self.usage(nodes_left),
                     });
                 }
+                Some(limit) if self.is_whole && limit != Limit::Copies => {
+                    return Err(NoPlan::TooLargeForOne(limit));
+                }
                 Some(limit) => decided_by = limit,
             }
         }
@@ -164,7 +173,10 @@ impl Load {
 
     pub(super) fn usage(&self, nodes: u64) -> Usage {
         let copies = m::RANGES * (self.replicas + 1).min(nodes);
-        let dealt = |count: u64| (count / nodes, count.div_ceil(nodes));
+        let dealt = |count: u64| match self.is_whole {
+            true => (count / nodes / m::RANGES * m::RANGES, m::RANGES),
+            false => (count / nodes, count.div_ceil(nodes)),
+        };
         let (primaries, copies) = (dealt(m::RANGES), dealt(copies));
         let range_bytes = self.items() as f64 * self.item_bytes() / m::RANGES as f64;
         let data_bytes = copies.1 as f64 * range_bytes;
@@ -315,6 +327,7 @@ mod tests {
             is_pipelined: false,
             is_forwarded: false,
             replicas: 1,
+            is_whole: false,
             node_bytes: 64 * GIB,
             node_cores: 8,
             node_bits_per_second: 10e9,

@@ -1,8 +1,28 @@
 //! Settings whose value is one of a few words.
 
 use clap::ValueEnum;
+use fulmar_cluster::Layout;
 use fulmar_server::Eviction;
 use serde::{Deserialize, Serialize};
+
+/// See [`Layout`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum LayoutName {
+    /// Each node has a share of the keys, as in Redis Cluster
+    Spread,
+    /// One node has all keys and others copy it, as with Redis Sentinel
+    Whole,
+}
+
+impl From<LayoutName> for Layout {
+    fn from(name: LayoutName) -> Self {
+        match name {
+            LayoutName::Spread => Self::Spread,
+            LayoutName::Whole => Self::Whole,
+        }
+    }
+}
 
 /// See [`fulmar_server::Minority`].
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]

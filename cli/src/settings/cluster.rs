@@ -6,9 +6,11 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use fulmar_cluster::Layout;
 use fulmar_server::{
     ClusterConfig, Endpoint, FormatLevel, Minority, ZONE_BYTES_MAX, Zone, access_advice,
 };
+use fulmar_shard::WHOLE_DATABASES_COUNT;
 
 use super::{MinorityMode, Settings, UnansweredWrites};
 
@@ -39,6 +41,8 @@ pub(crate) enum ClusterSettingsError {
     Expect(u16),
     #[error("--replicas {0}: must be from 0 to 3")]
     Replicas(u8),
+    #[error("--layout whole {0}")]
+    Layout(&'static str),
     #[error("--announce {0}: expected HOST or HOST:PORT")]
     Announce(String),
     #[error(
@@ -86,6 +90,21 @@ impl Settings {
         if replicas > REPLICAS_MAX {
             return Err(ClusterSettingsError::Replicas(replicas));
         }
+        let layout = self.layout.map_or(Layout::Spread, Layout::from);
+        if layout == Layout::Whole
+            && self
+                .format_level
+                .is_some_and(|level| level < FormatLevel::LAYOUTS.number())
+        {
+            return Err(ClusterSettingsError::Layout(
+                "needs --format-level 3 or higher",
+            ));
+        }
+        if layout == Layout::Whole && self.databases > Some(WHOLE_DATABASES_COUNT) {
+            return Err(ClusterSettingsError::Layout(
+                "has 16 databases; lower --databases",
+            ));
+        }
         let weight = self.weight.unwrap_or(1);
         if weight == 0 {
             return Err(ClusterSettingsError::Weight(weight));
@@ -101,6 +120,7 @@ impl Settings {
             join,
             bootstrap_expect: expect,
             replicas,
+            layout,
             zone: Zone::new(&zone).map_err(|_| ClusterSettingsError::Zone(zone))?,
             weight,
             directory: directory.unwrap_or_else(|| format!("fulmar-{resp_port}").into()),
@@ -137,6 +157,7 @@ impl Settings {
             ("--join", self.join.is_some()),
             ("--bootstrap-expect", self.bootstrap_expect.is_some()),
             ("--replicas", self.replicas.is_some()),
+            ("--layout", self.layout.is_some()),
             ("--announce", self.announce.is_some()),
             ("--zone", self.zone.is_some()),
             ("--weight", self.weight.is_some()),

@@ -77,6 +77,7 @@ impl Settings {
             join: self.join.or(file.join),
             bootstrap_expect: self.bootstrap_expect.or(file.bootstrap_expect),
             replicas: self.replicas.or(file.replicas),
+            layout: self.layout.or(file.layout),
             announce: self.announce.or(file.announce),
             zone: self.zone.or(file.zone),
             weight: self.weight.or(file.weight),

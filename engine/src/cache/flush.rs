@@ -47,13 +47,17 @@ impl Cache {
     pub fn drop_range(&mut self, range: u16, cursor: u64, count: usize) -> u64 {
         let items = Self::indexed(&self.config);
         let mut handles = Vec::new();
-        let part = usize::from(range)..usize::from(range) + 1;
-        let part = (Database::FIRST, part);
+        let (database, part) = Database::part(range);
         let mut collect = |handle| handles.push(handle);
-        let next = self
-            .index
-            .walk(&self.slab, part, cursor, count, &items, &mut collect);
-        self.drop_all(Database::FIRST, handles);
+        let next = self.index.walk(
+            &self.slab,
+            (database, part),
+            cursor,
+            count,
+            &items,
+            &mut collect,
+        );
+        self.drop_all(database, handles);
         next
     }
 

@@ -84,7 +84,7 @@ impl Cache {
         )
     }
 
-    /// The same for one range of the first database.
+    /// The same for one range.
     pub fn scan_range(
         &self,
         range: u16,
@@ -93,8 +93,7 @@ impl Cache {
         now: Time,
         visit: &mut dyn FnMut(Item<'_>),
     ) -> u64 {
-        let (range, items) = (usize::from(range), Self::indexed(&self.config));
-        let part = (Database::FIRST, range..range + 1);
+        let (part, items) = (Database::part(range), Self::indexed(&self.config));
         self.index.scan(
             &self.slab,
             part,
@@ -113,21 +112,13 @@ impl Cache {
         count: usize,
         visit: &mut dyn FnMut(Item<'_>),
     ) -> u64 {
-        let (database, range) = Database::of_range(key.range());
-        let (range, items) = (usize::from(range), Self::indexed(&self.config));
+        let (part, items) = (Database::part(key.range()), Self::indexed(&self.config));
         // First all handles, so that the items' cache misses overlap.
         let mut handles = Vec::with_capacity(2 * count);
-        let next = (self.index).scan(
-            &self.slab,
-            (database, range..range + 1),
-            cursor,
-            count,
-            &items,
-            &mut |handle| {
-                self.slab.prefetch(handle);
-                handles.push(handle);
-            },
-        );
+        let next = (self.index).scan(&self.slab, part, cursor, count, &items, &mut |handle| {
+            self.slab.prefetch(handle);
+            handles.push(handle);
+        });
         handles
             .into_iter()
             .for_each(|handle| visit(self.item(handle)));
@@ -148,7 +139,7 @@ impl Cache {
         self.walk_ranges((database, all), cursor, count, now, visit)
     }
 
-    /// As `walk`, but of one range of the first database alone: costs only that range. 0 starts and ends here, too.
+    /// As `walk`, but of one range alone: costs only that range. 0 starts and ends here, too.
     pub fn walk_range(
         &self,
         range: u16,
@@ -157,9 +148,7 @@ impl Cache {
         now: Time,
         visit: &mut dyn FnMut(Item<'_>),
     ) -> u64 {
-        let range = usize::from(range);
-        let part = (Database::FIRST, range..range + 1);
-        self.walk_ranges(part, cursor, count, now, visit)
+        self.walk_ranges(Database::part(range), cursor, count, now, visit)
     }
 
     /// The same with hidden items.
@@ -171,13 +160,12 @@ impl Cache {
         now: Time,
         visit: &mut dyn FnMut(Item<'_>),
     ) -> u64 {
-        let (range, items) = (usize::from(range), Self::indexed(&self.config));
+        let (part, items) = (Database::part(range), Self::indexed(&self.config));
         let mut visit_kept = |handle| {
             if self.item(handle).is_kept(now.max(self.latest)) {
                 visit(self.item(handle));
             }
         };
-        let part = (Database::FIRST, range..range + 1);
         (self.index).walk(&self.slab, part, cursor, count, &items, &mut visit_kept)
     }
 

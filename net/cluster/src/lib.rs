@@ -28,4 +28,4 @@ pub use mac::{ClusterSecret, MAC_BYTES, Mac, Role};
 pub use range_set::{RANGE_SET_BYTES, RangeSet};
 pub use slot::{RANGES_COUNT, Range, SLOTS_COUNT, SLOTS_PER_RANGE, Slot};
 pub use time::Time;
-pub use topology::{Copies, FormatLevel, MEMBERS_MAX, Member, Topology, Zone};
+pub use topology::{Copies, FormatLevel, Layout, MEMBERS_MAX, Member, Topology, Zone};

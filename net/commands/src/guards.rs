@@ -9,6 +9,7 @@
 //! that was checked.
 
 use fulmar_protocol::CommandError;
+use fulmar_shard::Database;
 use fulmar_shard::{Entry, Keyspace};
 
 use crate::arguments::Parsed;
@@ -20,9 +21,34 @@ use crate::table::CommandId;
 pub type WatchedKey = (Box<[u8]>, Box<[u8]>);
 
 pub(crate) fn reply_version(call: &mut Call<'_>) -> Replied {
-    let version = entry_in_cluster(call)?.version()?;
+    entry_in_cluster(call)?;
+    let database = call.keys.database();
+    let version = version_of(database, call.args[2], &mut call.keys)?;
     call.reply.bulk(version.as_bytes());
     Ok(())
+}
+
+/// A version begins with its database, unless that is the first: the client may select another before EXEC.
+pub(crate) fn version_of(
+    database: Database,
+    key: &[u8],
+    keys: &mut Keyspace<'_>,
+) -> Parsed<String> {
+    let version = keys.entry_in(database, key).version()?;
+    Ok(match database {
+        Database::FIRST => version,
+        Database(number) => format!("{number:x}@{version}"),
+    })
+}
+
+fn database_of(version: &[u8]) -> Database {
+    let number = match *version {
+        [digit, b'@', ..] => char::from(digit)
+            .to_digit(16)
+            .and_then(|number| number.try_into().ok()),
+        _ => None,
+    };
+    Database(number.unwrap_or(0))
 }
 
 pub(crate) fn reserve(call: &mut Call<'_>) -> Replied {
@@ -41,7 +67,8 @@ pub(crate) fn release(call: &mut Call<'_>) -> Replied {
 
 fn entry_in_cluster<'e, 'c>(call: &'e mut Call<'c>) -> Parsed<Entry<'e, 'c>> {
     let entry = call.keys.entry(call.args[2]);
-    (entry.databases().is_clustered)
+    entry
+        .is_clustered()
         .then_some(entry)
         .ok_or(CommandError::ClusterDisabled)
 }
@@ -80,6 +107,7 @@ fn release_all(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> bool {
 fn hold(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> bool {
     guards.iter().all(|guard| {
         guard[4].is_empty()
-            || (keys.entry(guard[2]).version()).is_ok_and(|now| now.as_bytes() == guard[4])
+            || version_of(database_of(guard[4]), guard[2], keys)
+                .is_ok_and(|now| now.as_bytes() == guard[4])
     })
 }

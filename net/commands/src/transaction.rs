@@ -193,10 +193,11 @@ impl Transaction {
         let mut watched = std::mem::take(&mut self.foreign);
         for token in &self.tokens {
             let shard = shards.at(token.shard().index());
-            let key: Box<[u8]> = (!shard.is_dirty(token, now))
-                .then(|| shard.watched_key(token))?
-                .into();
-            let version = Keyspace::new(shards, now).entry(&key).version().ok()?;
+            let (database, key) =
+                (!shard.is_dirty(token, now)).then(|| shard.watched_key(token))?;
+            let key = Box::from(key);
+            let version =
+                guards::version_of(database, &key, &mut Keyspace::new(shards, now)).ok()?;
             watched.push((key, version.into_bytes().into()));
         }
         Some(watched)

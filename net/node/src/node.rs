@@ -135,6 +135,14 @@ impl Node {
         self.process.cluster.as_ref()?.admin.status().waiting_for
     }
 
+    /// How often it took over from a sole primary while it was catching up.
+    pub fn inexact_failovers(&self) -> u64 {
+        self.process
+            .cluster
+            .as_ref()
+            .map_or(0, |shared| shared.admin.status().inexact_failovers)
+    }
+
     /// Takes a shard's token, unless a core has it. No core can use the shard until the result is dropped.
     pub fn take_shard(&self, index: ShardIndex) -> Option<TakenShard<'_>> {
         let mut tokens = Tokens::new(&self.process.shards);

@@ -8,15 +8,15 @@ use fulmar_protocol::CommandError;
 pub struct Databases {
     /// Their number.
     pub count: u8,
-    /// There is a cluster: clients can only name database 0, and commands on several databases are refused.
-    pub is_clustered: bool,
+    /// The keys are spread over a cluster: clients can only name database 0, and commands on several databases are refused.
+    pub is_spread: bool,
 }
 
 impl Default for Databases {
     fn default() -> Self {
         Self {
             count: 1,
-            is_clustered: false,
+            is_spread: false,
         }
     }
 }
@@ -27,7 +27,7 @@ impl Databases {
     /// # Errors
     /// The reply if there is no such database.
     pub fn find(self, index: i32, purpose: &'static str) -> Result<Database, CommandError> {
-        if self.is_clustered && index != 0 {
+        if self.is_spread && index != 0 {
             return Err(CommandError::OneDatabase(purpose));
         }
         let found = u8::try_from(index).ok().filter(|&index| index < self.count);
@@ -37,8 +37,8 @@ impl Databases {
     /// The same for a command that makes no sense with one database.
     ///
     /// # Errors
-    /// The reply if there is no such database, or if there is a cluster.
+    /// The reply if there is no such database, or if the keys are spread.
     pub fn find_other(self, index: i32, purpose: &'static str) -> Result<Database, CommandError> {
-        self.find(if self.is_clustered { 1 } else { index }, purpose)
+        self.find(if self.is_spread { 1 } else { index }, purpose)
     }
 }

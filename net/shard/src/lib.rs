@@ -69,7 +69,7 @@ pub use memory::{
 pub use now::Now;
 pub use prefetch::{PREFETCH_KEYS_MAX, PrefetchBatch};
 pub use random::Random;
-pub use replica::ShardStore;
+pub use replica::{Labels, ShardStore, WHOLE_DATABASES_COUNT};
 pub use replication_stats::{FollowerLag, ReplicationStats};
 pub use reservations::Reservations;
 pub use sabotage::Bug;

@@ -21,13 +21,17 @@ impl Shard {
     }
 
     /// Number of items of a database in such ranges, including expired ones that aren't reclaimed yet. O(1),
-    /// or O(ranges) with replication. With replication there is one database.
+    /// or O(ranges) with replication.
     pub fn len_as(&self, role: Role, database: Database) -> usize {
         match self.replication() {
-            None => self.cache.database_len(database),
-            Some(replication) => ranges_of(replication, role)
-                .map(|range| self.cache.range_len(range.index()))
-                .sum(),
+            Some(replication)
+                if !replication.is_sole_primary() && self.cache.database_len(database) > 0 =>
+            {
+                ranges_of(replication, role)
+                    .map(|range| self.cache.range_len(database.range(range.index())))
+                    .sum()
+            }
+            _ => self.cache.database_len(database),
         }
     }
 
@@ -41,7 +45,7 @@ impl Shard {
             None => deadlines,
             // Deadlines are not counted by range, so they are assumed to be as frequent in replicas as
             // elsewhere.
-            Some(_) => deadlines * keys / self.cache.len().max(1),
+            Some(_) => deadlines * keys / self.cache.database_len(database).max(1),
         };
         let (mut sum, mut count) = (0_u64, 0);
         if deadlines > 0 {
@@ -71,7 +75,7 @@ impl Shard {
     /// all items have expired and are not reclaimed yet.
     pub fn random_as(&mut self, role: Role, database: Database, now: Now) -> Option<Item<'_>> {
         let random = self.random.next();
-        let Some(replication) = self.replication() else {
+        let Some(replication) = self.replication().filter(|one| !one.is_whole()) else {
             return self.cache.random(database, random, now.time);
         };
         let count = |range: Range| self.cache.range_len(range.index());
@@ -97,7 +101,8 @@ impl Shard {
 fn has_role(replication: &Replication, role: Role, range: Range) -> bool {
     match role {
         Role::Primary => replication.is_primary(range),
-        _ => replication.role(range) == role,
+        // A replica's clients go on reading when it takes over.
+        _ => replication.role(range) == role || replication.is_sole_primary(),
     }
 }
 

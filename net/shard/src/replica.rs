@@ -5,10 +5,12 @@
 
 mod absent_keys;
 mod held_writes;
+mod names;
 mod old_values;
 mod pieces;
 mod pins;
 mod store;
+mod whole;
 
 use fulmar_cluster::replication::{LogOffset, Replication, Stamp};
 use fulmar_cluster::{Range, Time};
@@ -21,6 +23,8 @@ use pins::Pins;
 use crate::{Change, Effect, Now, Shard};
 
 pub(crate) use held_writes::HeldWrites;
+use names::Names;
+pub use names::{Labels, WHOLE_DATABASES_COUNT};
 pub use store::ShardStore;
 
 /// A command is a large write if followers must be sent this much for it, which takes some turns.
@@ -32,6 +36,7 @@ const ELEMENT_BYTES: usize = 512;
 pub(crate) struct Replica {
     pub(crate) replication: Replication,
     hasher: KeyHasher,
+    pub(crate) labels: Labels,
     /// Long values that are arriving, by the number of their stage.
     stages: Vec<Option<Arriving>>,
     pins: Pins,
@@ -48,26 +53,37 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    #[inline]
+    fn names(&self) -> Names {
+        Names {
+            labels: self.labels,
+            format_level: self.replication.format_level(),
+        }
+    }
+
     /// Appends a change to the log.
     #[inline(always)]
     pub(crate) fn log(&mut self, change: Change<'_>, cache: &mut Cache, now: Now) {
         match change {
             Change::Key(key, _, effect) => self.log_write(cache, key, effect, now),
-            Change::Flush(_) => self.replication.log_flush_all(now.cluster_time()),
+            Change::Flush(database) => self
+                .replication
+                .log_flush(database.map(|one| self.labels.of(one)), now.cluster_time()),
+            Change::Swap(both) => self.log_swap(both, now),
             Change::Boundary => {
                 self.replication.begin_command();
                 self.command_bytes = 0;
                 self.old_values.transaction_at = Some(self.replication.log_head());
             }
             Change::Range(range) => self.absent_keys.forget_range(range.index()),
-            Change::Event(..) | Change::Swap(_) | Change::AllShards => {}
+            Change::Event(..) | Change::AllShards => {}
         }
     }
 
     /// Not inlined, since it would make the code of every write larger, and a single node does not need it.
     #[inline(never)]
     fn log_write(&mut self, cache: &mut Cache, key: &Key<'_>, effect: Effect<'_>, now: Now) {
-        let (range, bytes, time) = (range_of(key), key.bytes(), now.cluster_time());
+        let (range, bytes, time) = (range_of(key), &*self.names().of(key), now.cluster_time());
         self.last_logged = Some(key.hash());
         if !matches!(effect, Effect::Missing) {
             self.absent_keys.forget(key);
@@ -105,7 +121,7 @@ impl Replica {
     #[inline(never)]
     pub(crate) fn note_read(&mut self, key: &Key<'_>) {
         self.replication
-            .note_read(range_of(key), key.bytes(), key.hash());
+            .note_read(range_of(key), &self.names().of(key), key.hash());
     }
 }
 
@@ -117,6 +133,7 @@ impl Shard {
         self.replica = Some(Box::new(Replica {
             replication,
             hasher,
+            labels: Labels::default(),
             stages: Vec::new(),
             pins: Pins::default(),
             held: None,
@@ -148,6 +165,7 @@ impl Shard {
             receipts,
             ..
         } = self;
+        let names = replica.as_ref()?.names();
         let Replica {
             replication,
             hasher,
@@ -165,6 +183,7 @@ impl Shard {
             old_values,
             receipts,
             hasher: *hasher,
+            names,
             time: now.time,
             late_ms: 0,
         };
@@ -243,13 +262,17 @@ impl Shard {
         if let Some(replica) = &mut self.replica
             && let Some(at) = replica.old_values.transaction_at
         {
-            replica
-                .old_values
-                .keep(key, at, &replica.replication, &self.cache, now.time);
+            replica.old_values.keep(
+                (key, replica.labels.of(key.database())),
+                at,
+                &replica.replication,
+                &self.cache,
+                now.time,
+            );
         }
         if self.replication().is_some_and(Replication::has_transfers) {
             self.replicate(now, |replication, store| {
-                replication.pin_if_sending(key.bytes(), store);
+                replication.pin_if_sending(&store.names.of(key), store);
             });
         }
     }
@@ -286,7 +309,7 @@ fn bytes_to_send(item: &Item<'_>) -> usize {
 }
 
 fn range_of(key: &Key<'_>) -> Range {
-    Range::from_index(key.range()).expect("the engine has the cluster's ranges")
+    Range::from_index(key.plain_range()).expect("the engine has the cluster's ranges")
 }
 
 fn set_stamp(cache: &mut Cache, key: &Key<'_>, stamp: Option<Stamp>) {

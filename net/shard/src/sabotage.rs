@@ -15,6 +15,8 @@ pub enum Bug {
     RepeatsAtNewOwner,
     /// A write is sent again although its receipt was found.
     IgnoresReceipts,
+    /// A write does not close the open cut first, so a transaction may be in two.
+    WritesIntoOpenCut,
     /// A write that an owner without a quorum has refused is sent again, after later commands.
     RepeatsRefusedWrites,
     /// Commands on a direct link overtake those on the detour that it replaces.

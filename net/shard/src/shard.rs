@@ -279,8 +279,8 @@ impl Shard {
             .is_dirty(token, &self.cache, now.time)
     }
 
-    /// The key of `token`.
-    pub fn watched_key(&self, token: &WatchToken) -> &[u8] {
+    /// The database and the key of `token`.
+    pub fn watched_key(&self, token: &WatchToken) -> (Database, &[u8]) {
         self.consumers.watches.key(token)
     }
 
@@ -313,7 +313,7 @@ impl Shard {
     pub fn databases(&self) -> Databases {
         Databases {
             count: self.cache.databases_count(),
-            is_clustered: self.replica.is_some(),
+            is_spread: self.replica.is_some() && !self.is_whole(),
         }
     }
 

@@ -112,8 +112,9 @@ impl Watches {
             || cache.peek(&watched.key(), now).is_some() != token.existed
     }
 
-    pub(crate) fn key(&self, token: &WatchToken) -> &[u8] {
-        &self.places[token.place as usize].key
+    pub(crate) fn key(&self, token: &WatchToken) -> (Database, &[u8]) {
+        let key = self.places[token.place as usize].key();
+        (key.database(), key.bytes())
     }
 
     /// Ends the watch of a key.

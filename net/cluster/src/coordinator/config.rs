@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::timing::{DIRECT_MEMBERS_MAX, LEAVE_MS, REBUILD_DELAY_MS};
+use crate::Layout;
 use crate::decision::Vote;
 use crate::placement::{Limits, Step, next_table};
 use crate::{ClusterId, FormatLevel, Member, NodeId, Range, Topology};
@@ -21,6 +22,8 @@ pub struct Config {
     pub start: Start,
     /// Replicas that a cluster founded here should have.
     pub replicas_wanted: u8,
+    /// The layout of a cluster founded here.
+    pub layout: Layout,
     /// What to do without a quorum.
     pub minority: Minority,
     /// Up to this many members, each sends heartbeats to all. In larger clusters signs of life are relayed.
@@ -60,6 +63,7 @@ impl Config {
             saved,
             start,
             replicas_wanted: 1,
+            layout: Layout::Spread,
             minority: Minority::Serve,
             direct_members_max: DIRECT_MEMBERS_MAX,
             rebuild_delay_ms: REBUILD_DELAY_MS,

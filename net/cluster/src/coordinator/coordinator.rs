@@ -540,7 +540,8 @@ impl Coordinator {
             return;
         }
         let member = self.config.member.clone();
-        let topology = Topology::founded(cluster, member, self.config.replicas_wanted);
+        let topology = Topology::founded(cluster, member, self.config.replicas_wanted)
+            .with_layout(self.config.layout);
         let topology = Arc::new(topology.with_format_level(self.config.format_level));
         self.outbox.persist(Saved {
             topology: Some(Arc::clone(&topology)),

@@ -171,27 +171,46 @@ impl Coordinator {
         for (_, copies) in topology.ranges() {
             shares.entry(copies.primary).and_modify(|count| *count += 1);
         }
+        let is_complete = |range, node| {
+            topology.copies(range).replicas.contains(&node)
+                || self.requests.is_complete(topology, range, node)
+        };
+        let mut may_hand_over = true;
+        if topology.is_whole() {
+            let merit = |node| {
+                let held = topology
+                    .ranges()
+                    .filter(|(_, copies)| copies.is_held_by(node));
+                (
+                    Range::all()
+                        .filter(|&range| is_complete(range, node))
+                        .count(),
+                    held.count(),
+                    node,
+                )
+            };
+            let (count, _, heir) = shares.keys().copied().map(merit).max().expect("some stay");
+            shares.retain(|&node, _| node == heir);
+            may_hand_over = count == usize::from(RANGES_COUNT);
+        }
         let mut handovers = Vec::new();
         let mut needed = BTreeSet::new();
         let mut table = Vec::new();
         for (range, copies) in topology.ranges() {
             let mut copies = copies.clone();
             if leaving.contains_key(&copies.primary) {
-                let is_whole = |node: NodeId| {
-                    copies.replicas.contains(&node)
-                        || self.requests.is_complete(topology, range, node)
-                };
                 let successors = copies.followers().filter(|node| shares.contains_key(node));
-                let successors = successors.filter(|&node| is_whole(node));
+                let successors =
+                    successors.filter(|&node| may_hand_over && is_complete(range, node));
                 if let Some(successor) = successors.min_by_key(|node| shares[node]) {
                     *shares.entry(successor).or_default() += 1;
                     hand_over(&mut copies, successor, topology.epoch().next());
                     handovers.push(range);
                 } else {
                     needed.insert(copies.primary);
-                    let has_learner = copies.learners.iter().any(|node| shares.contains_key(node));
+                    let has_follower = copies.followers().any(|node| shares.contains_key(&node));
                     let fewest = shares.iter().min_by_key(|(_, count)| **count);
-                    if let Some((&node, _)) = fewest.filter(|_| !has_learner)
+                    if let Some((&node, _)) = fewest.filter(|_| !has_follower)
                         && copies.learners.try_push(node).is_ok()
                     {
                         *shares.entry(node).or_default() += 1;
@@ -262,9 +281,12 @@ impl Coordinator {
     /// Removes the hand-overs that are not ready from a change that is about to be proposed. If nothing is
     /// left of it, it is proposed all the same: the new epoch ends the pauses.
     pub(super) fn drop_late_hand_overs(&mut self, topology: &Topology, change: &mut Change) {
-        let Some(plan) = self.plan.take() else {
+        let Some(mut plan) = self.plan.take() else {
             return;
         };
+        if topology.is_whole() && !plan.waiting.is_empty() {
+            plan.waiting = Range::all().collect();
+        }
         if plan.asked.is_some() && !plan.waiting.is_empty() {
             self.counters.aborted_hand_overs += plan.waiting.len() as u64;
             self.schedule.no_moves_for(REPEAT_MS, self.now);

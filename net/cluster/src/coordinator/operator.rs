@@ -1,6 +1,6 @@
-//! Requests of operators: to move ranges now, fewer at a time or not at all; and to make this node a primary.
+//! Requests of operators: to move ranges now, fewer at a time or not at all; to make this node a primary; to change the layout.
 //!
-//! These requests can do no harm, so no quorum decides them: all members are told, and the proposer follows
+//! A layout is proposed by the node that was asked. The other requests can do no harm, so no quorum decides them: all members are told, and the proposer follows
 //! the newest request that it knows. The node that the operator asked repeats the request for a while. The
 //! most senior members repeat it after each change of the topology, so that new members learn of it. A
 //! cluster that is restarted as a whole forgets it.
@@ -13,6 +13,7 @@ use super::timing::{JOINER_MS, OPERATOR_REQUEST_MS, REPEAT_MS, REPORT_FANOUT};
 use crate::message::{Message, Moves, RebalanceRequest};
 use crate::placement::{Limits, Step};
 use crate::{Copies, NodeId, Range, Time, Topology};
+use crate::{FormatLevel, Layout};
 
 /// What was asked, here or elsewhere.
 #[derive(Debug, Default)]
@@ -26,6 +27,8 @@ pub(super) struct OperatorRequests {
     failovers: BTreeMap<NodeId, Time>,
     /// Until when ranges are not balanced, which would undo the fail-over.
     keep_until: Time,
+    /// The layout that this node proposes, and until when.
+    layout: Option<(Layout, Time)>,
     repeat_at: Time,
 }
 
@@ -81,6 +84,27 @@ impl Coordinator {
         has_replicas
     }
 
+    /// The operator wants this layout, and its moves at once.
+    pub fn handle_layout(&mut self, now: Time, layout: Layout) {
+        self.operator.layout = Some((layout, now.plus_ms(OPERATOR_REQUEST_MS)));
+        self.handle_rebalance(
+            now,
+            Moves {
+                is_paused: false,
+                ..self.moves()
+            },
+        );
+    }
+
+    /// The layout that was asked for here, if it is still to be decided.
+    pub(super) fn other_layout(&self, topology: &Topology) -> Option<Layout> {
+        let (layout, until) = self.operator.layout?;
+        (self.now < until
+            && layout != topology.layout()
+            && topology.format_level() >= FormatLevel::LAYOUTS)
+            .then_some(layout)
+    }
+
     /// What was asked of moves last.
     pub fn moves(&self) -> Moves {
         self.operator.moves()
@@ -118,6 +142,10 @@ impl Coordinator {
 
     /// Repeats the requests that were made here.
     pub(super) fn advance_operator_requests(&mut self) {
+        let layout = self.decided.as_deref().map(Topology::layout);
+        self.operator
+            .layout
+            .take_if(|wanted| Some(wanted.0) == layout);
         if self.operator.deadline().is_none_or(|at| self.now < at) {
             return;
         }
@@ -154,7 +182,8 @@ impl Coordinator {
 
     /// Whether ranges may move now, as far as operators and deaths are concerned.
     pub(super) fn may_move(&self) -> bool {
-        let is_kept = self.now < self.operator.keep_until;
+        let is_kept = self.now < self.operator.keep_until
+            && !self.decided.as_deref().is_some_and(Topology::is_whole);
         self.schedule.may_rebuild(self.now) && !is_kept && !self.operator.moves().is_paused
     }
 
@@ -172,7 +201,14 @@ impl Coordinator {
 
     /// The table that makes those who asked for it the primaries of the ranges that they have whole copies of.
     pub(super) fn failover_step(&self, topology: &Topology) -> Option<Step> {
-        let next_primaries: Vec<NodeId> = self.operator.next_primaries(self.now).collect();
+        let mut next_primaries: Vec<NodeId> = self.operator.next_primaries(self.now).collect();
+        if let Some(primary) = topology.sole_primary() {
+            let first = [primary]
+                .into_iter()
+                .chain(topology.whole_replicas())
+                .find(|node| next_primaries.contains(node));
+            next_primaries = Vec::from_iter(first);
+        }
         if next_primaries.is_empty() {
             return None;
         }
@@ -180,7 +216,8 @@ impl Coordinator {
         let mut table = Vec::new();
         for (range, copies) in topology.ranges() {
             let mut copies = copies.clone();
-            let has_room = handovers.len() < self.config.limits.handovers_max;
+            let has_room =
+                topology.is_whole() || handovers.len() < self.config.limits.handovers_max;
             let is_wanted = has_room && !next_primaries.contains(&copies.primary);
             let mut successors = copies.replicas.iter().copied();
             let successor = successors.find(|node| is_wanted && next_primaries.contains(node));

@@ -14,6 +14,7 @@ use super::timing::{
     ATTEMPT_MS, BACKOFF_MAX_MS, EPOCH_GAP_MS, JOIN_GAP_MAX_MS, JOIN_GAP_MS, OVERLOAD_RETRY_DIVISOR,
     OVERLOAD_STAGGER_DIVISOR, OVERLOAD_URGENT_DIVISOR, PROPOSAL_STAGGER_MS, RESEND_MS,
 };
+use crate::Layout;
 use crate::decision::{Ballot, Change, HOLDERS_WAIT_MS, Proposer, successor};
 use crate::message::{Accused, Message};
 use crate::topology::Delta;
@@ -55,11 +56,16 @@ pub(super) struct Reasons {
     is_healing: bool,
     has_moves: bool,
     format_level: Option<FormatLevel>,
+    layout: Option<Layout>,
 }
 
 impl Reasons {
     fn are_urgent(&self) -> bool {
-        !self.accused.is_empty() || self.is_stale || self.is_healing || self.format_level.is_some()
+        !self.accused.is_empty()
+            || self.is_stale
+            || self.is_healing
+            || self.format_level.is_some()
+            || self.layout.is_some()
     }
 
     fn exist(&self) -> bool {
@@ -133,6 +139,9 @@ impl ProposalSchedule {
             }
             let latest = self.joined_at.plus_ms(JOIN_GAP_MAX_MS);
             self.rebuild_at = now.plus_ms(JOIN_GAP_MS).min(latest);
+        } else if topology.is_whole() || topology.layout() != before.layout() {
+            // A standby takes the place of a lost copy for good, so waiting would save nothing.
+            self.rebuild_now(now);
         } else if topology.members().len() < before.members().len() {
             self.rebuild_at = now.plus_ms(rebuild_delay_ms);
         }
@@ -210,6 +219,7 @@ impl Coordinator {
                 table: self.reuse_stale_copies(&topology, &reasons.joiners, None),
                 joiners: reasons.joiners,
                 format_level: reasons.format_level,
+                layout: reasons.layout,
             };
             self.begin_attempt(&topology, reasons.accused, change);
         } else {
@@ -281,6 +291,7 @@ impl Coordinator {
         // Nothing is known of the level of a node that is only becoming a member.
         if reasons.accused.is_empty() && reasons.joiners.is_empty() {
             reasons.format_level = self.higher_format_level(topology);
+            reasons.layout = self.other_layout(topology);
         }
         let is_idle = self.schedule.idle_in == Some(self.planned_state(topology));
         let waits = self.requests.last_leave().is_some();

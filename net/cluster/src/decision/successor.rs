@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::Layout;
 use crate::message::Position;
 use crate::topology::{COPIES_MAX, CopyList, MEMBERS_MAX};
 use crate::{Copies, Epoch, FormatLevel, Member, NodeId, RANGES_COUNT, Range, RangeSet, Topology};
@@ -23,6 +24,8 @@ pub struct Change {
     pub table: Option<Vec<Copies>>,
     /// A higher format level.
     pub format_level: Option<FormatLevel>,
+    /// Another layout.
+    pub layout: Option<Layout>,
 }
 
 /// A topology, and what it costs.
@@ -42,6 +45,8 @@ pub struct Outcome {
 /// without that, one that started empty in a branch (term 0). If all members have restarted or were stopped
 /// together, it is the first holder that has restored the range. Else the range starts empty: on its restarted primary, or on the member with the fewest
 /// ranges.
+///
+/// The ranges of a sole primary all go to one member: the one that is best by the sums of these.
 pub fn successor<'a>(
     base: &Topology,
     change: &Change,
@@ -55,6 +60,9 @@ pub fn successor<'a>(
         parts.table.clone_from(table);
     }
     candidates.count_primaries(&parts.table);
+    if base.is_whole() && !candidates.has_copies(parts.table[0].primary) {
+        candidates.heir = candidates.choose_heir(&parts.table);
+    }
     let mut lost_ranges = 0;
     for (range, copies) in Range::all().zip(&mut parts.table) {
         if candidates.is_unchanged(copies) {
@@ -67,6 +75,7 @@ pub fn successor<'a>(
     parts.epoch = epoch;
     parts.branch = None;
     parts.format_level = change.format_level.unwrap_or(parts.format_level);
+    parts.layout = change.layout.unwrap_or(parts.layout);
     parts.members = members;
     let topology = Topology::new(parts).expect("all copies are on members");
     Outcome {
@@ -99,6 +108,8 @@ struct Candidates {
     /// What counts of [`Change::restored`].
     restored: BTreeMap<NodeId, RangeSet>,
     stopped: BTreeSet<NodeId>,
+    /// The member that takes over from a sole primary.
+    heir: Option<NodeId>,
 }
 
 struct Candidate {
@@ -125,6 +136,7 @@ impl Candidates {
             positions: vec![Vec::new(); usize::from(RANGES_COUNT)],
             restored: BTreeMap::new(),
             stopped: change.stopped.clone(),
+            heir: None,
         };
         let are_all_new = members.iter().all(|member| is_new(member.id));
         candidates.restored.clone_from(&change.restored);
@@ -161,7 +173,10 @@ impl Candidates {
         let (primary, is_lost) = if self.has_copies(copies.primary) {
             (copies.primary, false)
         } else {
-            let (primary, is_lost) = self.next_primary(range, copies);
+            let (primary, is_lost) = match self.heir {
+                Some(heir) => (heir, !self.has_all_of(heir, range, copies)),
+                None => self.next_primary(range, copies),
+            };
             if let Some(candidate) = self.members.get_mut(&primary) {
                 candidate.primaries_count += 1;
             }
@@ -206,11 +221,7 @@ impl Candidates {
         if let Some((node, _)) = best {
             return (*node, true);
         }
-        let has_restored = |node: &NodeId| {
-            self.restored
-                .get(node)
-                .is_some_and(|all| all.contains(range))
-        };
+        let has_restored = |&node: &NodeId| self.has_restored(node, range);
         let holders = [copies.primary]
             .into_iter()
             .chain(copies.replicas.iter().copied());
@@ -226,6 +237,51 @@ impl Candidates {
         let all = self.members.keys().copied();
         let node = all.max_by_key(|&node| fewest(node));
         (node.expect("there is a member"), true)
+    }
+
+    /// Replicas get the ranges in [cuts](crate::replication::Cut), so the one with the most writes has all that any other has.
+    fn choose_heir(&self, table: &[Copies]) -> Option<NodeId> {
+        self.members.keys().copied().max_by_key(|&node| {
+            let mut sums = [0; 4];
+            for (range, copies) in Range::all().zip(table) {
+                sums[0] += u128::from(self.has_all_of(node, range, copies));
+                if let Some(position) = self.position_of(node, range) {
+                    sums[1] += u128::from(position.term.0);
+                    sums[2] += u128::from(position.is_branch_primary);
+                    sums[3] += u128::from(position.seq.0);
+                }
+            }
+            let has_lived = sums[0] > 0 && self.has_copies(node);
+            (
+                sums,
+                has_lived,
+                self.stopped.contains(&node),
+                table[0].primary == node,
+                table[0].is_held_by(node),
+            )
+        })
+    }
+
+    /// Whether a member can take over a range without a loss of items.
+    fn has_all_of(&self, node: NodeId, range: Range, copies: &Copies) -> bool {
+        match self.position_of(node, range) {
+            Some(position) => position.is_complete && position.term != Epoch(0),
+            None => {
+                copies.is_complete_at(node)
+                    && (self.has_copies(node) || self.has_restored(node, range))
+            }
+        }
+    }
+
+    fn position_of(&self, node: NodeId, range: Range) -> Option<&Position> {
+        let mut all = self.positions[usize::from(range.index())].iter();
+        all.find_map(|(holder, position)| (*holder == node).then_some(position))
+    }
+
+    fn has_restored(&self, node: NodeId, range: Range) -> bool {
+        self.restored
+            .get(&node)
+            .is_some_and(|all| all.contains(range))
     }
 
     fn primaries_count(&self, node: NodeId) -> u32 {
@@ -287,6 +343,40 @@ mod tests {
                 "{positions:?}"
             );
         }
+    }
+
+    #[test]
+    fn the_ranges_of_a_sole_primary_go_to_one_member() {
+        let base = topology_of(5, &[1, 2, 3, 4], copies(1, &[2, 3], &[], 4))
+            .with_layout(crate::Layout::Whole);
+        let at = |node, range: Range, seq| {
+            (
+                NodeId(node),
+                Position {
+                    range,
+                    ..position(node, 4, seq, true).1
+                },
+            )
+        };
+        for ahead in [2, 3] {
+            // They are equal in all ranges but one.
+            let seq = |node, range| 7 + u64::from(node == ahead && range == first());
+            let positions = Vec::from_iter(
+                Range::all().flat_map(|range| [2, 3].map(|node| at(node, range, seq(node, range)))),
+            );
+            let outcome = removing(&base, 1, &positions);
+            assert_eq!(
+                (outcome.topology.sole_primary(), outcome.lost_ranges),
+                (Some(NodeId(ahead)), 0)
+            );
+        }
+        let alone =
+            topology_of(5, &[1, 2, 3], copies(1, &[], &[], 4)).with_layout(crate::Layout::Whole);
+        let outcome = removing(&alone, 1, &[]);
+        assert_eq!(
+            (outcome.topology.is_whole(), outcome.lost_ranges),
+            (true, 2_048)
+        );
     }
 
     #[test]

@@ -11,7 +11,7 @@
 //! ```
 //! Once the target is reached, further steps exchange primaryships, so that each node's are even over its cores.
 //!
-//! # What the target promises
+//! # What the target of the layout `spread` promises
 //! 1. A range has `replicas_wanted + 1` copies, or one on each member if they are fewer.
 //! 2. The primaries of two nodes, each divided by its weight, differ by at most 1; so do all copies,
 //!    unless a node holds a copy of every range.
@@ -31,10 +31,12 @@ mod step;
 #[cfg(test)]
 mod tests;
 mod transfers;
+mod whole;
 mod zones;
 
 use crate::topology::CopyList;
 use crate::{Copies, Topology};
+use crate::{Layout, RANGES_COUNT};
 
 pub use shortage::Shortage;
 pub use step::{HANDOVERS_PER_STEP_MAX, LEARNERS_PER_NODE_MAX, Limits, Step, next_table};
@@ -46,7 +48,10 @@ type Rank = u16;
 /// and replicas, and no learners. The same topology gives the same target on every node.
 pub fn target(topology: &Topology) -> Vec<Copies> {
     let id = |rank: Rank| topology.members()[usize::from(rank)].id;
-    let wanted = plan::plan(topology);
+    let wanted = match topology.layout() {
+        Layout::Spread => plan::plan(topology),
+        Layout::Whole => vec![whole::holders(topology); RANGES_COUNT.into()],
+    };
     let ranges = topology.ranges().zip(wanted);
     ranges
         .map(|((_, copies), wanted)| {

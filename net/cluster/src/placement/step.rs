@@ -11,6 +11,7 @@
 
 use std::collections::HashMap;
 
+use crate::Layout;
 use crate::topology::{COPIES_MAX, CopyList};
 use crate::{Copies, NodeId, Range, Topology};
 
@@ -58,9 +59,43 @@ pub fn next_table(
     limits: Limits,
 ) -> Option<Step> {
     let wanted = target(topology);
+    if topology.layout() == Layout::Whole {
+        // A node takes its place only with all ranges, and until then those stay that it replaces.
+        let has_all = |&node: &NodeId| {
+            topology
+                .ranges()
+                .all(|(range, copies)| copies.is_complete_at(node) || is_complete(range, node))
+        };
+        let filled: CopyList = wanted[0].nodes().filter(has_all).collect();
+        let are_all_filled = filled.len() == wanted[0].nodes().count();
+        let limits = Limits {
+            learners_per_node_max: usize::MAX,
+            handovers_max: if are_all_filled {
+                limits.handovers_max
+            } else {
+                0
+            },
+        };
+        return step_to(&wanted, topology, &|_, node| filled.contains(&node), limits);
+    }
+    step_to(&wanted, topology, is_complete, limits).or_else(|| {
+        let is_reached = topology
+            .ranges()
+            .zip(&wanted)
+            .all(|((_, copies), wanted)| copies.is_same_as(wanted));
+        is_reached.then(|| even_out(topology, limits.handovers_max))?
+    })
+}
+
+fn step_to(
+    wanted: &[Copies],
+    topology: &Topology,
+    is_complete: &dyn Fn(Range, NodeId) -> bool,
+    limits: Limits,
+) -> Option<Step> {
     let mut handovers = Vec::new();
     let mut table = Vec::with_capacity(wanted.len());
-    for ((range, copies), wanted) in topology.ranges().zip(&wanted) {
+    for ((range, copies), wanted) in topology.ranges().zip(wanted) {
         let can_hand_over = handovers.len() < limits.handovers_max;
         let is_complete = |node| is_complete(range, node);
         let next = settle(copies, wanted, is_complete, can_hand_over);
@@ -69,19 +104,10 @@ pub fn next_table(
         }
         table.push(next);
     }
-    add_learners(&mut table, &wanted, limits.learners_per_node_max);
+    add_learners(&mut table, wanted, limits.learners_per_node_max);
     let mut ranges = topology.ranges().zip(&table);
     let is_changed = ranges.any(|((_, copies), next)| copies != next);
-    let is_reached = || {
-        table
-            .iter()
-            .zip(&wanted)
-            .all(|(copies, wanted)| copies.is_same_as(wanted))
-    };
-    match is_changed {
-        true => Some(Step { table, handovers }),
-        false => is_reached().then(|| even_out(topology, limits.handovers_max))?,
-    }
+    is_changed.then_some(Step { table, handovers })
 }
 
 /// Does what is possible now with the existing copies of one range.

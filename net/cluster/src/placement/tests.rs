@@ -560,3 +560,29 @@ fn primaries_are_spread_over_the_cores_of_each_node() {
         cluster.check_target();
     }
 }
+
+#[test]
+fn a_spread_cluster_becomes_whole_without_a_shortage() {
+    for (nodes, replicas) in [(2, 0), (3, 1), (5, 2), (6, 3)] {
+        let mut cluster = Cluster::grown(nodes, replicas);
+        cluster.decide(|parts| parts.layout = crate::Layout::Whole);
+        for count in 0.. {
+            let Some(step) = next_table(
+                &cluster.topology,
+                &|range, node| cluster.topology.copies(range).is_held_by(node),
+                Limits::default(),
+            ) else {
+                break;
+            };
+            assert!(count < 20 && (step.handovers.is_empty() || !cluster.topology.is_whole()));
+            cluster.decide(|parts| parts.table = step.table);
+            assert_eq!(Shortage::of(&cluster.topology).ranges_short_of_copies, 0);
+        }
+        assert!(cluster.topology.is_whole());
+        assert_eq!(
+            cluster.topology.whole_replicas().count(),
+            usize::from(replicas)
+        );
+        assert_eq!(Shortage::of(&cluster.topology), Shortage::default());
+    }
+}

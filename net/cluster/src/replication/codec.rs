@@ -55,6 +55,7 @@ const SET_WITH_ATTRIBUTES: u8 = 26;
 const LANE_END_WITH_ATTRIBUTES: u8 = 27;
 const RECEIPT: u8 = 28;
 const RECEIPTS_DROPPED: u8 = 29;
+const FLUSH_DATABASE: u8 = 30;
 
 const ACK: u8 = 1;
 const START: u8 = 2;
@@ -211,13 +212,13 @@ impl EntrySink for EntryEncoder<'_> {
             }
             EntryKind::EditPart { changes } => encode_tail(changes, out),
             EntryKind::Delete { key } | EntryKind::Touch { key } => encode_key(key, out),
+            EntryKind::Flush { label } => out.extend(label),
             EntryKind::Receipt(receipt) => encode_receipt(receipt, out),
             EntryKind::ReceiptsDropped { age_ms } => out.put_u64_le(age_ms),
             EntryKind::Follow
             | EntryKind::Resync
             | EntryKind::SyncEnd
             | EntryKind::LastWrite
-            | EntryKind::Flush
             | EntryKind::Reached
             | EntryKind::Fetched => {}
         }
@@ -261,7 +262,8 @@ const fn kind_of(kind: &EntryKind<'_>) -> u8 {
         EntryKind::EditPart { .. } => EDIT_PART,
         EntryKind::LastWrite => LAST_WRITE,
         EntryKind::Delete { .. } => DELETE,
-        EntryKind::Flush => FLUSH,
+        EntryKind::Flush { label: None } => FLUSH,
+        EntryKind::Flush { label: Some(_) } => FLUSH_DATABASE,
         EntryKind::Reached => REACHED,
         EntryKind::Fetched => FETCHED,
         EntryKind::Touch { .. } => TOUCH,
@@ -363,7 +365,10 @@ pub fn decode_entry(
         DELETE => give(EntryKind::Delete {
             key: decode_key(input)?,
         }),
-        FLUSH => give(EntryKind::Flush),
+        FLUSH => give(EntryKind::Flush { label: None }),
+        FLUSH_DATABASE => give(EntryKind::Flush {
+            label: Some(input.try_get_u8()?),
+        }),
         REACHED => give(EntryKind::Reached),
         FETCHED => give(EntryKind::Fetched),
         RECEIPT => give(EntryKind::Receipt(decode_receipt(input)?)),
@@ -804,7 +809,8 @@ mod tests {
                 is_idempotent: true,
             }),
             EntryKind::ReceiptsDropped { age_ms: 9 },
-            EntryKind::Flush,
+            EntryKind::Flush { label: None },
+            EntryKind::Flush { label: Some(3) },
             EntryKind::Reached,
             EntryKind::Fetched,
         ]
@@ -933,7 +939,7 @@ mod tests {
     #[test]
     fn fields_out_of_range_are_refused() {
         let mut bytes = Vec::new();
-        EntryEncoder(&mut bytes).entry(&entry(EntryKind::Flush));
+        EntryEncoder(&mut bytes).entry(&entry(EntryKind::Flush { label: None }));
         let mut nothing = |_: &Entry<'_>| panic!("no entry");
         for (at, value) in [(0, 0), (0, super::RECEIPTS_DROPPED + 1), (2, 8)] {
             let mut damaged = bytes.clone();

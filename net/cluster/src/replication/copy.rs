@@ -230,7 +230,7 @@ impl RangeCopy {
         let State::Emptying { cursor } = &mut self.state else {
             return false;
         };
-        *cursor = store.drop_range(self.range, *cursor, DROP_ITEMS_PER_STEP);
+        *cursor = store.drop_range(self.range, None, *cursor, DROP_ITEMS_PER_STEP);
         let is_done = *cursor == 0;
         if is_done {
             self.set_empty();

@@ -45,6 +45,7 @@ impl Replication {
         sink: &mut dyn EntrySink,
     ) -> Option<Header> {
         self.check_sync_permit();
+        let is_for_cut = self.is_sole_primary();
         let sender = self.senders.iter_mut().find(|sender| sender.core() == to)?;
         let context = SendContext {
             copies: &self.copies,
@@ -52,6 +53,7 @@ impl Replication {
             touches: &self.touches,
             store,
             has_old_values: store.has_old_values(),
+            is_for_cut,
             limits: &self.limits,
             format_level: self.format_level,
             now,

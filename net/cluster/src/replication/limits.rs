@@ -45,8 +45,8 @@ pub const ELEMENT_COST_BYTES: usize = 64;
 /// Most entries of the log that are read for one batch. Many may not be sent: those of ranges that the
 /// follower doesn't have, and those of keys that the batch contains already.
 pub const BATCH_SCAN_MAX: usize = 8_192;
-/// Longest key, as in the engine.
-pub const KEY_BYTES_MAX: usize = 16 * 1024 - 1;
+/// Longest key: that of the engine, and what tells its database.
+pub const KEY_BYTES_MAX: usize = 16 * 1024 + 7;
 /// Longest value that is sent as one entry. Longer ones are sent in parts.
 pub const SET_BYTES_MAX: usize = 64 * 1024;
 /// Most pieces of a value that is sent as one entry.
@@ -77,6 +77,9 @@ pub const DROP_ITEMS_PER_STEP: usize = 512;
 /// Items that a batch drops while it is applied, when ranges are flushed. A copy with more is dropped
 /// in steps, and filled again.
 pub const FLUSH_ITEMS_PER_BATCH: usize = 8_192;
+/// The followers of a sole primary drop each flushed range at once, and so stay complete. It counts as this much, to keep
+/// their steps short.
+pub const FLUSH_COST_BYTES: usize = BATCH_BYTES_MAX / 4;
 /// Keys that a rewinding copy asks for at a time.
 pub const FETCH_KEYS_MAX: usize = 256;
 /// Keys that are asked for in one group of messages end with the one that reaches this many bytes.

@@ -36,8 +36,8 @@ pub enum LogKind<'a> {
     Deleted(&'a [u8]),
     /// A part of the key's long value or collection changed, or its deadline. Has the deadline after the change.
     Edited(&'a [u8], Effect<'a>, Option<Time>),
-    /// The whole range was emptied.
-    Flushed,
+    /// The range was emptied: in the database with this label, or in all.
+    Flushed(Option<u8>),
 }
 
 impl<'a> LogKind<'a> {
@@ -45,7 +45,7 @@ impl<'a> LogKind<'a> {
     pub fn key(&self) -> Option<&'a [u8]> {
         match *self {
             Self::Changed(key) | Self::Deleted(key) | Self::Edited(key, ..) => Some(key),
-            Self::Flushed => None,
+            Self::Flushed(_) => None,
         }
     }
 }
@@ -76,9 +76,11 @@ pub struct Log {
 const HEADER_BYTES: usize = 2 + 8 + 2;
 /// Stands in place of a key's length: the range was flushed.
 const FLUSHED: u16 = u16::MAX;
+/// The same for one database, whose label is added to it.
+const FLUSHED_DATABASE: u16 = 0xFE00;
 /// Set in a key's length: an effect follows the key.
 const EDITED: u16 = 1 << 15;
-/// Set in a key's length: it was deleted.
+/// Set in a range: the key was deleted.
 const DELETED: u16 = 1 << 14;
 /// Set in a range: the entry is of the same command as the one before.
 const JOINED: u16 = 1 << 15;
@@ -131,22 +133,27 @@ impl Log {
     #[inline]
     pub fn append(&mut self, entry: &LogEntry<'_>, now: Time, dropped: impl FnMut(Range, Seq)) {
         let key = entry.kind.key().unwrap_or_default();
-        let length = u16::try_from(key.len()).expect("keys are shorter than 16 KiB");
-        debug_assert!(length < DELETED);
+        let length = u16::try_from(key.len()).expect("keys are short");
+        debug_assert!(length < EDITED);
         let (length, effect_bytes) = match entry.kind {
-            LogKind::Changed(_) => (length, 0),
-            LogKind::Deleted(_) => (length | DELETED, 0),
+            LogKind::Changed(_) | LogKind::Deleted(_) => (length, 0),
             LogKind::Edited(_, effect, _) => {
                 (length | EDITED, EFFECT_HEADER_BYTES + effect.changes.len())
             }
-            LogKind::Flushed => (FLUSHED, 0),
+            LogKind::Flushed(None) => (FLUSHED, 0),
+            LogKind::Flushed(Some(label)) => (FLUSHED_DATABASE + u16::from(label), 0),
         };
         let entry_bytes = HEADER_BYTES + key.len() + effect_bytes;
         // The mark stands before the skipped rest, as a cursor that has read everything does.
         let mark = self.head;
         let place = self.make_room(entry_bytes, dropped);
         let (header, rest) = self.ring[place..place + entry_bytes].split_at_mut(HEADER_BYTES);
-        let range = entry.range.index() | std::mem::take(&mut self.joined);
+        let deleted = if matches!(entry.kind, LogKind::Deleted(_)) {
+            DELETED
+        } else {
+            0
+        };
+        let range = entry.range.index() | deleted | std::mem::take(&mut self.joined);
         header[..2].copy_from_slice(&range.to_le_bytes());
         header[2..10].copy_from_slice(&entry.seq.0.to_le_bytes());
         header[10..].copy_from_slice(&length.to_le_bytes());
@@ -206,21 +213,19 @@ impl Log {
             return None;
         }
         let header = &self.ring[place..place + HEADER_BYTES];
-        let range = Range::from_index(u16::from_le_bytes([header[0], header[1]]) & !JOINED)
+        let marked_range = u16::from_le_bytes([header[0], header[1]]);
+        let range = Range::from_index(marked_range & !(JOINED | DELETED))
             .expect("it was appended as a range");
         let seq = header[2..10].try_into().expect("eight bytes");
         let length = u16::from_le_bytes([header[10], header[11]]);
         let rest = &self.ring[place + HEADER_BYTES..];
         let (kind, body_bytes) = match length {
-            FLUSHED => (LogKind::Flushed, 0),
-            ..DELETED => (
-                LogKind::Changed(&rest[..usize::from(length)]),
-                usize::from(length),
-            ),
-            DELETED..EDITED => {
-                let key = &rest[..usize::from(length - DELETED)];
-                (LogKind::Deleted(key), key.len())
-            }
+            FLUSHED => (LogKind::Flushed(None), 0),
+            FLUSHED_DATABASE.. => (LogKind::Flushed(Some(header[10])), 0),
+            ..EDITED => match &rest[..usize::from(length)] {
+                key if marked_range & DELETED == 0 => (LogKind::Changed(key), key.len()),
+                key => (LogKind::Deleted(key), key.len()),
+            },
             _ => {
                 let (key, rest) = rest.split_at(usize::from(length - EDITED));
                 let (effect, deadline) = read_effect(rest);
@@ -363,7 +368,7 @@ mod tests {
                     assert_eq!(effect, effect_of(entry.seq.0, effect.changes));
                     Some([key, effect.changes].concat())
                 }
-                LogKind::Flushed => None,
+                LogKind::Flushed(_) => None,
             };
             found.push((entry.range.index(), entry.seq.0, key));
             assert!(next > at);
@@ -388,7 +393,7 @@ mod tests {
                 let key = key_bytes.map(|count| vec![b'k'; count]);
                 let kind = match key.as_deref().map(|key| key.split_at(key.len() / 3)) {
                     Some((key, changes)) if seq % 2 == 0 => LogKind::Edited(key, effect_of(seq, changes), deadline_of(seq)),
-                    _ => key.as_deref().map_or(LogKind::Flushed, LogKind::Changed),
+                    _ => key.as_deref().map_or(LogKind::Flushed(None), LogKind::Changed),
                 };
                 let range = Range::from_index(range).expect("below the count");
                 let entry = LogEntry { range, seq: Seq(seq), kind };

@@ -169,8 +169,8 @@ pub enum EntryKind<'a> {
     LastWrite,
     /// The key is not there.
     Delete { key: &'a [u8] },
-    /// The whole range was emptied.
-    Flush,
+    /// The range was emptied: in the database with this label, or in all.
+    Flush { label: Option<u8> },
     /// The key was read at its primary. Positions don't cover this: if it is lost, it is not repeated.
     Touch { key: &'a [u8] },
     /// The receipt of the write `seq`, which comes before that write.

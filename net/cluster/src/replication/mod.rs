@@ -9,7 +9,7 @@
 //! | a promise was given | `seal`, `positions` |
 //! | a command is about to replace or delete a key | `pin_if_sending` |
 //! | a command, script or transaction that may write begins | `begin_command` |
-//! | a command changed a key | `log_change`, `log_deletion` or `log_effect`; FLUSHALL: `log_flush_all` |
+//! | a command changed a key | `log_change`, `log_deletion` or `log_effect`; FLUSHALL: `log_flush` |
 //! | a command read a key | `note_read` |
 //! | a connection to a follower's core opens, closes | `handle_connected`, `handle_disconnected` |
 //! | it can take bytes | `poll_batch`, until it gives none |
@@ -21,6 +21,7 @@
 mod codec;
 mod copies;
 mod copy;
+mod cut;
 mod digest;
 mod followers;
 mod history;
@@ -44,6 +45,7 @@ pub use codec::{
     ControlEncoder, EntryEncoder, HEADER_BYTES, ReplicationError, decode_control, decode_entry,
 };
 pub use copy::Role;
+pub use cut::{Cut, Flow};
 pub use digest::{Digest, DigestWalk, NoDigest};
 pub use history::{Fork, History, PrimaryTerm};
 pub use lag::{Backlog, Lag, Unsaved};

@@ -53,7 +53,7 @@ impl Replication {
             copies.for_each(RangeCopy::end_session);
         }
         if verdict == Verdict::Apply {
-            source.begin();
+            source.begin(self.is_whole);
             self.applying = Some(position);
         }
         verdict
@@ -108,7 +108,11 @@ impl Replication {
     /// The connection from a primary's core is gone.
     pub fn handle_source_closed(&mut self, from: RemoteCore, store: &mut dyn Store) {
         if let Some(source) = self.sources.iter_mut().find(|one| one.core() == from) {
-            source.close(store);
+            match self.is_whole {
+                // The other cores go on with their parts of the cuts that have arrived.
+                true => source.request_session(),
+                false => source.close(store),
+            }
         }
     }
 

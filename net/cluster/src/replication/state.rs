@@ -44,6 +44,7 @@ pub struct Replication {
     pub(super) own: Address,
     pub(super) epoch: Epoch,
     pub(super) format_level: FormatLevel,
+    pub(super) is_whole: bool,
     pub(super) limits: Limits,
     pub(super) copies: Copies,
     /// Changes only with the topology.
@@ -85,6 +86,7 @@ impl Replication {
             },
             epoch: Epoch(0),
             format_level: FormatLevel::FIRST,
+            is_whole: false,
             limits,
             copies: Copies::new(homes, core),
             primary_ranges: RangeSet::EMPTY,
@@ -167,10 +169,11 @@ impl Replication {
 
     /// Notes that a command has emptied all ranges of this core. Ranges whose primary this node is are
     /// emptied on their followers, too. Copies of others' ranges are filled again by their primaries.
-    pub fn log_flush_all(&mut self, now: Time) {
+    /// Only a sole primary may name one database, by its `label`.
+    pub fn log_flush(&mut self, label: Option<u8>, now: Time) {
         for place in 0..self.copies.count() {
             let range = self.copies.at(place).range;
-            self.log(range, LogKind::Flushed, now);
+            self.log(range, LogKind::Flushed(label), now);
         }
         // Also the copies without a role, which were kept for this node's return.
         for copy in self.copies.iter_mut().filter(|copy| !copy.is_primary()) {

@@ -63,7 +63,7 @@ pub struct StageId(pub u32);
 #[derive(Clone, Debug, Default)]
 pub struct Pinned(pub Arc<()>);
 
-/// A core's items at one moment.
+/// A core's items at one moment. What replication calls a key also tells the item's database, in a way that only the store knows.
 pub trait Store {
     /// Visits a key's live item; false if there is none. Does not count as a use.
     fn read(&self, range: Range, key: &[u8], visit: &mut dyn FnMut(ItemView<'_>)) -> bool;
@@ -160,8 +160,8 @@ pub trait Store {
     ) -> u64;
 
     /// Drops items of a range, `count` or somewhat more; gives the cursor to go on with. 0 starts and
-    /// ends.
-    fn drop_range(&mut self, range: Range, cursor: u64, count: usize) -> u64;
+    /// ends. With a `label`, only those of one database.
+    fn drop_range(&mut self, range: Range, label: Option<u8>, cursor: u64, count: usize) -> u64;
 
     /// Begins a long value, or a collection whose pieces are pushed one behind the other.
     fn stage_begin(&mut self, head: ItemHead) -> StageId;

@@ -48,6 +48,12 @@ impl Replication {
         let has_skipped = topology.epoch() > self.epoch.next();
         self.epoch = topology.epoch();
         self.format_level = topology.format_level();
+        // Cuts travel on other connections than single batches.
+        if std::mem::replace(&mut self.is_whole, topology.is_whole()) != topology.is_whole() {
+            self.senders
+                .iter_mut()
+                .for_each(FollowerSender::end_session);
+        }
         self.sealed.clear();
         (self.applying, self.hearing) = (None, None);
         let own = self.own;
@@ -138,6 +144,19 @@ impl Replication {
         if cfg!(debug_assertions) {
             self.check_integrity();
         }
+    }
+
+    /// Notes that the keys in all logs have lost their meaning, so that all followers must be filled again. To be called
+    /// just before a topology.
+    pub fn forget_histories(&mut self) {
+        for place in 0..self.copies.count() {
+            let range = self.copies.at(place).range;
+            match self.copies.get_mut(range).filter(|copy| copy.is_primary()) {
+                Some(copy) => copy.forget_history(),
+                None => self.copies.begin_emptying(range),
+            }
+        }
+        self.senders.clear();
     }
 
     /// A promoted copy may have receipts whose writes never came.

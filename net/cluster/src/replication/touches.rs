@@ -106,7 +106,7 @@ impl Touches {
         let (entry, next) = self.log.at(offset.max(self.log.oldest()))?;
         match entry.kind {
             LogKind::Changed(key) => Some((entry.range, key, next)),
-            LogKind::Edited(..) | LogKind::Deleted(_) | LogKind::Flushed => None,
+            LogKind::Edited(..) | LogKind::Deleted(_) | LogKind::Flushed(_) => None,
         }
     }
 }

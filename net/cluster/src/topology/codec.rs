@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cluster u64 | epoch u64 | branch: count u64 (0: none), founder u64
-//! | u8: format level - 1 in the high half, replicas wanted in the low one
+//! | u8: format level - 1 in the high half; bit 3: the layout is `whole`; replicas wanted below that
 //! | members count u16 | member*
 //! | run*, until they cover all ranges
 //!
@@ -15,11 +15,13 @@
 use bytes::{Buf, BufMut, TryGetError};
 use thiserror::Error;
 
+use super::Layout;
 use super::{Branch, COPIES_MAX, Copies, CopyList, Inconsistent, MEMBERS_MAX, Member, Parts};
 use super::{FormatLevel, Topology, ZONE_BYTES_MAX, Zone};
 use crate::{ClusterId, Epoch, Incarnation, NodeId, RANGES_COUNT};
 
 const HEADER_BYTES: usize = 8 + 8 + 16 + 1 + 2;
+const WHOLE: u8 = 1 << 3;
 const MEMBER_BYTES_MAX: usize = 8 + 8 + 2 + 2 + 1 + ZONE_BYTES_MAX;
 const RUN_BYTES_MAX: usize = 2 + 8 + 2 + 2 * (1 + 2 * COPIES_MAX);
 
@@ -56,7 +58,12 @@ impl Topology {
         let (count, founder) = self.branch.map_or((0, 0), |b| (b.count, b.founder.0));
         out.put_u64_le(count);
         out.put_u64_le(founder);
-        out.put_u8((self.format_level.number() - 1) << 4 | self.replicas_wanted);
+        let layout = if self.layout == Layout::Whole {
+            WHOLE
+        } else {
+            0
+        };
+        out.put_u8((self.format_level.number() - 1) << 4 | layout | self.replicas_wanted);
         out.put_u16_le(u16::try_from(self.members.len()).expect("at most MEMBERS_MAX"));
         for member in &self.members {
             encode_member(member, out);
@@ -90,8 +97,13 @@ impl Topology {
         let epoch = Epoch(bytes.try_get_u64_le()?);
         let count = bytes.try_get_u64_le()?;
         let founder = NodeId(bytes.try_get_u64_le()?);
-        let both = bytes.try_get_u8()?;
-        let (level, replicas_wanted) = ((both >> 4) + 1, both & 0xf);
+        let settings = bytes.try_get_u8()?;
+        let (level, replicas_wanted) = ((settings >> 4) + 1, settings % WHOLE);
+        let layout = if settings & WHOLE == 0 {
+            Layout::Spread
+        } else {
+            Layout::Whole
+        };
         let format_level = FormatLevel::new(level).ok_or(TopologyError::FormatLevel(level))?;
         let members_count = usize::from(bytes.try_get_u16_le()?);
         if members_count > MEMBERS_MAX {
@@ -115,6 +127,7 @@ impl Topology {
             branch: (count > 0).then_some(Branch { count, founder }),
             replicas_wanted,
             format_level,
+            layout,
             members,
             table,
         };
@@ -236,8 +249,13 @@ mod tests {
             let members: Vec<Member> = (0..members_count).map(member).collect();
             (Just(members), table).prop_map(move |(members, table)| {
                 let parts = Parts {
-                    format_level: FormatLevel::new(1 + u8::from(cluster % 2 == 1))
-                        .expect("both exist"),
+                    format_level: FormatLevel::new([1, 2, 3, 3][(cluster % 4) as usize])
+                        .expect("it exists"),
+                    layout: if cluster % 4 == 3 {
+                        Layout::Whole
+                    } else {
+                        Layout::Spread
+                    },
                     cluster: ClusterId(cluster),
                     epoch: Epoch(9),
                     branch: branch.map(|count| Branch {

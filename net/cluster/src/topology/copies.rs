@@ -54,6 +54,11 @@ impl Copies {
         self.nodes().any(|holder| holder == node)
     }
 
+    /// Whether `node` is its primary or a replica.
+    pub fn is_complete_at(&self, node: NodeId) -> bool {
+        self.primary == node || self.replicas.contains(&node)
+    }
+
     /// Whether no node holds two.
     pub(super) fn are_distinct(&self) -> bool {
         let is_again = |(position, node)| self.nodes().take(position).any(|other| other == node);

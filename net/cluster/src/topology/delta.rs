@@ -41,7 +41,9 @@ impl Delta {
                 base.branch,
                 base.replicas_wanted,
             );
-        (follows && next.format_level == base.format_level && delta.ranges.len() <= RANGES_MAX)
+        (follows
+            && (next.format_level, next.layout) == (base.format_level, base.layout)
+            && delta.ranges.len() <= RANGES_MAX)
             .then_some(delta)
     }
 

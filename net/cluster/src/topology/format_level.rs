@@ -14,6 +14,8 @@ impl FormatLevel {
     pub const EFFECTS: Self = Self(2);
     /// Receipts of writes; SCAN by ranges; one request a node for a blocking pop.
     pub const RECEIPTS: Self = Self(3);
+    /// The layout `whole`, which came with the same release.
+    pub const LAYOUTS: Self = Self::RECEIPTS;
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::RECEIPTS;
 

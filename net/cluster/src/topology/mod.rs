@@ -7,6 +7,7 @@ mod codec;
 mod copies;
 mod delta;
 mod format_level;
+mod layout;
 mod member;
 
 use thiserror::Error;
@@ -18,6 +19,7 @@ pub(crate) use codec::{decode_member, encode_member};
 pub use copies::{COPIES_MAX, Copies, CopyList, REPLICAS_MAX};
 pub use delta::Delta;
 pub use format_level::FormatLevel;
+pub use layout::Layout;
 pub use member::{Member, ZONE_BYTES_MAX, Zone, ZoneTooLong};
 
 /// Most members of a cluster.
@@ -50,6 +52,8 @@ pub struct Topology {
     branch: Option<Branch>,
     replicas_wanted: u8,
     format_level: FormatLevel,
+    layout: Layout,
+    sole_primary: Option<NodeId>,
     members: Box<[Member]>,
     /// The members' ranks, sorted by name.
     ranks: Box<[(NodeId, usize)]>,
@@ -84,6 +88,8 @@ pub struct Parts {
     pub replicas_wanted: u8,
     /// The formats that all members understand.
     pub format_level: FormatLevel,
+    /// What placement aims for.
+    pub layout: Layout,
     /// By seniority.
     pub members: Vec<Member>,
     /// By range.
@@ -102,6 +108,7 @@ impl Topology {
             branch,
             replicas_wanted,
             format_level,
+            layout,
             members,
             table,
         } = parts;
@@ -123,12 +130,17 @@ impl Topology {
                 return Err(Inconsistent::Term(index));
             }
         }
+        let sole_primary = Some(table[0].primary).filter(|&node| {
+            layout == Layout::Whole && table.iter().all(|copies| copies.primary == node)
+        });
         Ok(Self {
             cluster,
             epoch,
             branch,
             replicas_wanted,
             format_level,
+            layout,
+            sole_primary,
             members: members.into_boxed_slice(),
             ranks,
             table: table.into_boxed_slice(),
@@ -146,6 +158,7 @@ impl Topology {
             branch: None,
             replicas_wanted: replicas_wanted.min(REPLICAS_MAX),
             format_level: FormatLevel::FIRST,
+            layout: Layout::Spread,
             members: vec![founder],
             table: vec![copies; usize::from(RANGES_COUNT)],
         };
@@ -160,6 +173,7 @@ impl Topology {
             branch: self.branch,
             replicas_wanted: self.replicas_wanted,
             format_level: self.format_level,
+            layout: self.layout,
             members: self.members.to_vec(),
             table: self.table.to_vec(),
         }
@@ -197,6 +211,43 @@ impl Topology {
             format_level,
             ..self
         }
+    }
+
+    /// What placement aims for.
+    pub fn layout(&self) -> Layout {
+        self.layout
+    }
+
+    /// The same with another layout.
+    #[must_use]
+    pub fn with_layout(self, layout: Layout) -> Self {
+        Self::new(Parts {
+            layout,
+            ..self.to_parts()
+        })
+        .expect("any table fits any layout")
+    }
+
+    /// The primary of all ranges, once the layout `whole` is reached. From then on the ranges change hands only together.
+    #[inline]
+    pub fn sole_primary(&self) -> Option<NodeId> {
+        self.sole_primary
+    }
+
+    /// Whether it has a [sole primary](Self::sole_primary). On its way there, a cluster works like a spread one.
+    #[inline]
+    pub fn is_whole(&self) -> bool {
+        self.sole_primary.is_some()
+    }
+
+    /// The members that are replicas of all ranges. O(ranges).
+    pub fn whole_replicas(&self) -> impl Iterator<Item = NodeId> {
+        let has_all = |node: &NodeId| {
+            self.table
+                .iter()
+                .all(|copies| copies.replicas.contains(node))
+        };
+        self.table[0].replicas.iter().copied().filter(has_all)
     }
 
     /// All members, the most senior first.

@@ -126,7 +126,7 @@ impl Store for Items {
         next
     }
 
-    fn drop_range(&mut self, range: Range, cursor: u64, count: usize) -> u64 {
+    fn drop_range(&mut self, range: Range, _: Option<u8>, cursor: u64, count: usize) -> u64 {
         let (some, next) = self.some(range, cursor, count);
         some.iter().for_each(|&write| self.remove(range, write));
         next

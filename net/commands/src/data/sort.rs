@@ -74,15 +74,14 @@ fn tag_of(text: &[u8]) -> Option<&[u8]> {
 }
 
 impl<'a> Sort<'a> {
-    fn parse(args: &[&'a [u8]], may_store: bool, is_clustered: bool) -> Parsed<Self> {
+    fn parse(args: &[&'a [u8]], may_store: bool, is_spread: bool) -> Parsed<Self> {
         let (mut sort, mut rest) = (Self::default(), &args[2..]);
         let check = |word: &str, pattern: &'a [u8]| match pattern
             .iter()
             .position(|&byte| byte == b'*')
         {
             Some(star)
-                if is_clustered
-                    && tag_of(&pattern[..star]) != tag_of(args[1]).or(Some(args[1])) =>
+                if is_spread && tag_of(&pattern[..star]) != tag_of(args[1]).or(Some(args[1])) =>
             {
                 Err(CommandError::script(format!(
                     "ERR {word} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."
@@ -241,8 +240,8 @@ fn elements(
 const PAGE_ELEMENTS_MAX: i64 = 1_000;
 
 fn execute(call: &mut Call<'_>, may_store: bool) -> Replied {
-    let is_clustered = call.keys.entry(call.args[1]).databases().is_clustered;
-    let sort = Sort::parse(call.args, may_store, is_clustered)?;
+    let is_spread = call.keys.entry(call.args[1]).databases().is_spread;
+    let sort = Sort::parse(call.args, may_store, is_spread)?;
     let is_page = matches!(sort.limit, Some((_, 0..=PAGE_ELEMENTS_MAX)));
     let purpose = Purpose::work_if(sort.target.is_some() || is_page);
     sort.target

@@ -1,5 +1,6 @@
 //! Commands of a cluster's clients and operators.
 
+use fulmar_cluster::Layout;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number;
 
@@ -143,7 +144,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("cluster|plain", 2), Group::Cluster, ALWAYS_FAST, |_| Ok(Command::Cluster(ClusterCommand::Plain)))
         .ruled_like("cluster|keyslot")
         .docs(FULMAR, "O(1)", "Lets this connection use any key at this node"),
-    server(("cluster|rebalance", -2), Group::Cluster, CLUSTER_CHANGE,
+    server(("cluster|layout", 3), Group::Cluster, CLUSTER_CHANGE,
+        |args| Ok(Command::Cluster(ClusterCommand::Layout(Layout::named(args[2]).ok_or(CommandError::Syntax)?))))
+        .syntax("(SPREAD|WHOLE)")
+        .with_all_shards()
+        .ruled_like("cluster|failover")
+        .docs(FULMAR, "O(1)", "Spreads the keys over all nodes, or gives all of them to one"),
+server(("cluster|rebalance", -2), Group::Cluster, CLUSTER_CHANGE,
         |args| Ok(Command::Cluster(ClusterCommand::Rebalance { options: &args[2..] })))
         .syntax("[LIMIT count|CANCEL]")
         .ruled_like("cluster|failover")

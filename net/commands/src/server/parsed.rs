@@ -231,6 +231,8 @@ pub enum ClusterCommand<'a> {
     Plain,
     /// CLUSTER ADOPT
     Adopt,
+    /// CLUSTER LAYOUT SPREAD|WHOLE
+    Layout(fulmar_cluster::Layout),
     /// CLUSTER REBALANCE \[LIMIT count | CANCEL\]
     Rebalance { options: &'a [&'a [u8]] },
 }

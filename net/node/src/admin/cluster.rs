@@ -92,6 +92,11 @@ pub(super) fn answer(
         view = Arc::new(view.with_ports(client.map_ports()));
     }
     match *command {
+        ClusterCommand::Map(_) | ClusterCommand::Info
+            if client.sees_one_server(node.process().is_whole()) =>
+        {
+            return Err(CommandError::ClusterDisabled);
+        }
         ClusterCommand::Map(map) => {
             view.note_map_read(map, client);
             view.reply_map(map, client.endpoint, reply);
@@ -162,6 +167,10 @@ pub(super) fn answer(
         }
         ClusterCommand::Rebalance { options } => {
             node.submit(AdminRequest::Rebalance(parse_moves(options)?))?;
+            reply.ok();
+        }
+        ClusterCommand::Layout(layout) => {
+            node.change_layout(layout)?;
             reply.ok();
         }
         ClusterCommand::Plain => {

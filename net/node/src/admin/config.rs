@@ -184,7 +184,7 @@ impl Parameter {
 
     fn value(self, config: &NodeConfig) -> String {
         match self {
-            Self::ClusterEnabled if config.is_clustered => "yes".into(),
+            Self::ClusterEnabled if config.databases.is_spread => "yes".into(),
             Self::Appendonly | Self::ClusterEnabled => "no".into(),
             Self::Unneeded(index) => config
                 .unneeded

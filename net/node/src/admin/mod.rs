@@ -117,10 +117,13 @@ fn answer(
                 return Err(CommandError::HelloNeedsAuth);
             }
             client.apply_hello(version, name);
-            let is_sentinel = sentinel::is_sentinel_for(client, &node.config());
+            let is_sentinel = sentinel::is_sentinel_for(client, node.process());
             reply_hello(
                 client,
-                info::mode(is_sentinel, node.cluster().is_some()),
+                info::mode(
+                    is_sentinel,
+                    node.cluster().is_some() && !client.sees_one_server(node.process().is_whole()),
+                ),
                 reply,
             );
         }
@@ -141,7 +144,7 @@ fn answer(
             reply.status("RESET");
         }
         ConnectionCommand::Select { index } => {
-            client.database = node.config().databases.find(index, "SELECT")?;
+            client.database = node.process().databases().find(index, "SELECT")?;
             reply.ok();
         }
         ConnectionCommand::Client(ref command) => {
@@ -187,22 +190,23 @@ fn answer(
             acl::answer(command, client, node.process(), now, reply)?;
         }
         ConnectionCommand::Info { sections } => {
-            let config = node.config();
             let report = Report {
+                is_at_replica: client.endpoint == Endpoint::Replica,
+                is_cluster_client: client.is_cluster_client,
                 facts: node.facts(),
-                sentinel: sentinel::is_sentinel_for(client, &config)
+                sentinel: sentinel::is_sentinel_for(client, node.process())
                     .then(|| sentinel::instances(client, node)),
-                config,
+                config: node.config(),
                 stats: node.stats(),
                 cluster: node.cluster(),
                 now,
             };
             reply.verbatim(&render_info(sections, &report));
         }
-        ConnectionCommand::Role if sentinel::is_sentinel_for(client, &node.config()) => {
+        ConnectionCommand::Role if sentinel::is_sentinel_for(client, node.process()) => {
             sentinel::reply_role(&node.config(), reply);
         }
-        ConnectionCommand::Role => reply_role(client, reply),
+        ConnectionCommand::Role => reply_role(client, node, reply),
         ConnectionCommand::Modules => reply.array(0),
         // As in Redis, the end of the connection is the reply.
         ConnectionCommand::Shutdown {
@@ -287,17 +291,33 @@ fn reply_hello(client: &ClientState, mode: &str, reply: &mut dyn ReplySink) {
     reply.array(0);
 }
 
-/// Replication is by range, so there is no offset, and no one primary or list of replicas.
-fn reply_role(client: &ClientState, reply: &mut dyn ReplySink) {
+/// Replication is by range, so there is no offset. A spread cluster has no one primary or list of replicas either.
+fn reply_role(client: &ClientState, node: &NodeHandle<'_, '_>, reply: &mut dyn ReplySink) {
+    let all = if node.process().is_whole() {
+        sentinel::instances(client, node)
+    } else {
+        Vec::new()
+    };
     if client.endpoint != Endpoint::Replica {
+        let replicas = all.iter().filter(|one| one.is_replica);
         reply.array(3);
         reply.bulk(b"master");
         reply.integer(0);
-        return reply.array(0);
+        reply.array(replicas.clone().count());
+        for one in replicas {
+            reply.array(3);
+            reply_text_pair(&one.host, &one.replica_port.to_string(), reply);
+            reply.bulk(b"0");
+        }
+        return;
     }
     reply.array(5);
-    reply_text_pair("slave", "", reply);
-    reply.integer(0);
+    reply_text_pair(
+        "slave",
+        all.first().map_or("", |master| &master.host),
+        reply,
+    );
+    reply.integer(all.first().map_or(0, |master| master.port.into()));
     reply.bulk(b"connected");
     reply.integer(0);
 }

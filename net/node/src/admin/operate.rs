@@ -1,9 +1,10 @@
-//! Commands of operators: SHUTDOWN, and CLUSTER STATUS, FREEZE, FAILOVER and REBALANCE.
+//! Commands of operators: SHUTDOWN, and CLUSTER STATUS, FREEZE, FAILOVER, LAYOUT and REBALANCE.
 
 use std::num::NonZeroU16;
 
 use fulmar_cluster::message::Moves;
 use fulmar_cluster::replication::{Lag, Unsaved};
+use fulmar_cluster::{FormatLevel, Layout};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::Now;
@@ -72,6 +73,34 @@ impl NodeHandle<'_, '_> {
         self.submit(AdminRequest::FailOver)
     }
 
+    /// Begins a change of the layout. `fulmar cluster layout` has checked that the keys fit.
+    pub(super) fn change_layout(&mut self, layout: Layout) -> Result<(), CommandError> {
+        let view = super::cluster::require(self)?;
+        let (topology, status) = (view.topology(), view.status());
+        if !status.is_serving || status.is_provisional {
+            return Err(CommandError::ClusterDown);
+        }
+        if layout == Layout::Whole && topology.format_level() < FormatLevel::LAYOUTS {
+            return Err(CommandError::Other(
+                "the layout whole needs format level 3; upgrade all nodes first",
+            ));
+        }
+        if let (Layout::Spread, Some(primary)) = (layout, topology.sole_primary()) {
+            if primary != view.own() {
+                return Err(CommandError::Other(
+                    "send this to the primary, which knows the databases in use",
+                ));
+            }
+            let databases = self.stats().shards.databases;
+            if let Some(number) = (1..databases.len()).find(|&number| databases[number].keys > 0) {
+                return Err(CommandError::script(format!(
+                    "ERR database {number} has keys, and a spread cluster has only database 0"
+                )));
+            }
+        }
+        self.submit(AdminRequest::Layout(layout))
+    }
+
     /// What CLUSTER STATUS shows beside the view.
     pub(crate) fn progress(&mut self, now: Now) -> Progress {
         let mut lags = Vec::new();
@@ -98,6 +127,7 @@ impl NodeHandle<'_, '_> {
             counters: status.counters,
             waiting_for: status.waiting_for,
             writes_behind: status.writes_behind,
+            inexact_failovers: status.inexact_failovers,
             lags,
             detours: nodes.shared().detours.all(),
         }

@@ -1,5 +1,5 @@
-//! What clients of Sentinel ask. Any node serves any key, so the "master" can be any live member. All nodes name the most
-//! senior one, since some clients go by the announcement of whichever node they have subscribed to.
+//! What clients of Sentinel ask. Any node serves any key, so the "master" can be any live member. All nodes name the
+//! same one, since some clients go by the announcement of whichever node they have subscribed to.
 
 use fulmar_commands::server::SentinelCommand;
 use fulmar_protocol::{CommandError, ReplySink};
@@ -10,6 +10,7 @@ use crate::cluster::map::sentinel::{Instance, quorum_of};
 use crate::cluster::map::view::ClusterView;
 use crate::host::socket::ClientAddress;
 use crate::locks::lock;
+use crate::process::Process;
 use crate::report::facts::NodeConfig;
 
 fn hears_quorum(view: &ClusterView) -> bool {
@@ -18,11 +19,11 @@ fn hears_quorum(view: &ClusterView) -> bool {
 }
 
 /// Whether the node calls itself a Sentinel to this client. A port that also serves as the master's must not.
-pub(super) fn is_sentinel_for(client: &ClientState, config: &NodeConfig) -> bool {
-    let is_separate = |port: &u16| ![config.port, config.tls.port].contains(port);
+pub(super) fn is_sentinel_for(client: &ClientState, process: &Process) -> bool {
+    let is_separate = |&port: &u16| port != process.port && Some(port) != process.tls_port;
     client
         .address
-        .is_at_port(config.sentinel_port.filter(is_separate))
+        .is_at_port(process.config.sentinel_port.filter(is_separate))
 }
 
 pub(super) fn reply_role(config: &NodeConfig, reply: &mut dyn ReplySink) {
@@ -40,7 +41,7 @@ pub(super) fn instances(client: &ClientState, node: &NodeHandle<'_, '_>) -> Vec<
         return vec![Instance::own(client, node)];
     };
     node.cluster().map_or_else(Vec::new, |view| {
-        Instance::all_in(&view, &lock(&shared.sentinels).down, client.is_encrypted).collect()
+        Instance::all_in(&view, &lock(&shared.sentinels).down, client.is_encrypted)
     })
 }
 
@@ -57,7 +58,8 @@ pub(super) fn answer(
         return Err(CommandError::unknown_command(&[b"SENTINEL", b"MASTERS"]));
     }
     let all = instances(client, node);
-    let (master, replicas) = all.split_first().ok_or(CommandError::ClusterDown)?;
+    let (master, others) = all.split_first().ok_or(CommandError::ClusterDown)?;
+    let replicas = Vec::from_iter(others.iter().filter(|one| one.is_replica));
     let shared = node.process().cluster.as_ref();
     let sentinels = shared
         .map(|shared| lock(&shared.sentinels).clone())
@@ -66,7 +68,8 @@ pub(super) fn answer(
     let names: Vec<_> = names
         .filter(|one| name.is_none_or(|name| name == one.as_bytes()))
         .collect();
-    let (port, others_count) = (master.port.to_string(), replicas.len().to_string());
+    let [port, others_count, replicas_count] =
+        [master.port.into(), others.len(), replicas.len()].map(|number| number.to_string());
     match command {
         SentinelCommand::Address if names.is_empty() => reply.null_array(),
         _ if names.is_empty() && name.is_some() => {
@@ -85,6 +88,7 @@ pub(super) fn answer(
             }
             let quorum = quorum_of(&all).to_string();
             let flags = match master.member {
+                _ if master.is_down => "s_down,master,disconnected",
                 Some((id, _)) if sentinels.disconnected == Some(id) => "master,disconnected",
                 _ => "master",
             };
@@ -92,7 +96,7 @@ pub(super) fn answer(
                 let more = [
                     ("name", name.as_str()),
                     ("role-reported", "master"),
-                    ("num-slaves", &others_count),
+                    ("num-slaves", &replicas_count),
                     ("num-other-sentinels", &others_count),
                     ("quorum", &quorum),
                 ];
@@ -111,19 +115,22 @@ pub(super) fn answer(
                 .for_each(|one| one.describe(("slave", one.replica_port), &more, reply));
         }
         SentinelCommand::Sentinels => {
-            let port_of = |one: &Instance| match is_sentinel_for(client, &config) {
+            let port_of = |one: &Instance| match is_sentinel_for(client, node.process()) {
                 true => sentinels.ports.get(&one.member?).copied(),
                 false => Some(one.port),
             };
             let others = all
                 .iter()
-                .filter(|one| !one.is_own)
+                .filter(|one| !one.is_own && !one.is_down)
                 .filter_map(|one| Some((one, port_of(one)?)));
             reply.array(others.clone().count());
             others.for_each(|(one, port)| one.describe(("sentinel", port), &[], reply));
         }
         SentinelCommand::CheckQuorum => {
-            let usable = format!("{} usable Sentinels.", all.len());
+            let usable = format!(
+                "{} usable Sentinels.",
+                all.len() - usize::from(master.is_down)
+            );
             if node.cluster().is_some_and(|view| !hears_quorum(&view)) {
                 let text = format!("NOQUORUM {usable} Not enough nodes are alive for a failover");
                 return Err(CommandError::script(&text));
@@ -158,6 +165,8 @@ impl Instance {
             member: None,
             id: node.facts().run_id,
             is_own: true,
+            is_replica: false,
+            is_down: false,
         }
     }
 }

@@ -175,6 +175,7 @@ fn coordinator(
         && !Bug::ReportsFalseLoss.is_on()
         && !(Bug::ForgetsClusterStop.is_on() && has_others);
     coordinator.replicas_wanted = cluster.replicas;
+    coordinator.layout = cluster.layout;
     coordinator.rebuild_delay_ms =
         u64::try_from(cluster.rebuild_delay.as_millis()).unwrap_or(u64::MAX);
     coordinator.leave_ms = u64::try_from(cluster.drain_timeout.as_millis()).unwrap_or(u64::MAX);

@@ -102,7 +102,7 @@ impl Boot {
             return_after_ms: config.return_after_ms,
             value_bytes_max: config.value_bytes_max,
             eviction: config.eviction,
-            databases_count: config.databases,
+            databases_count: config.databases_count(),
             ranges_count: fulmar_cluster::RANGES_COUNT,
             hasher: self.hasher,
             range_of: config.range_of().for_engine(),

@@ -17,6 +17,11 @@ pub(crate) enum FirstRelease {
 }
 
 impl ClientState {
+    /// Whether the map is hidden from it, since the cluster has a sole primary. Those who know the map go on using it.
+    pub(crate) fn sees_one_server(&self, is_whole: bool) -> bool {
+        is_whole && !self.is_cluster_client
+    }
+
     /// The ports that this client is sent to.
     pub(crate) fn map_ports(&self) -> MapPorts {
         match self.first_release {

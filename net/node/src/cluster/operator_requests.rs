@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use fulmar_cluster::Layout;
 use fulmar_cluster::Time;
 use fulmar_cluster::coordinator::Counters;
 use fulmar_cluster::message::Moves;
@@ -25,6 +26,8 @@ pub(crate) enum AdminRequest {
     Rebalance(Moves),
     /// Become the primary of all ranges of which this node has replicas.
     FailOver,
+    /// Propose another layout.
+    Layout(Layout),
 }
 
 /// The status that operators see.
@@ -37,6 +40,8 @@ pub(crate) struct AdminStatus {
     pub(crate) waiting_for: Option<String>,
     /// Writes that this node's copies knew they lacked when they were promoted.
     pub(crate) writes_behind: u64,
+    /// How often this node took over from a sole primary while it was catching up.
+    pub(crate) inexact_failovers: u64,
     /// Confirmed writes that the next primaries had not acknowledged when this node was deposed.
     pub(crate) writes_given_up: u64,
     /// What other nodes took over during a drain without having it.

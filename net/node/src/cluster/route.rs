@@ -43,6 +43,13 @@ pub(crate) fn route_in_cluster(
     view: &View,
     mode: ClientMode,
 ) -> ClusterRoute {
+    if let Some(owner) = view.sole_owner().filter(|_| !mode.is_cluster_aware) {
+        let reads_here = mode.reads_replicas && view.is_whole_replica && !spec.is_write();
+        return match owner {
+            Owner::Node(node) if !reads_here => ClusterRoute::Forward(node),
+            _ => ClusterRoute::Local,
+        };
+    }
     match spec.keys {
         Keys::All(_) if mode.is_cluster_aware => ClusterRoute::Local,
         Keys::All(Merge::Cursor) => ClusterRoute::Sequential,
@@ -100,6 +107,16 @@ fn route_keys_in_cluster(
         Owner::Node(_) if is_divisible(spec, args) => ClusterRoute::Split,
         Owner::Node(node) => ClusterRoute::Forward(node),
     }
+}
+
+/// The keys of a command. For a sole primary, one without keys is routed and has its receipt as if it had the empty key.
+pub(crate) fn keys_or_empty<'k>(
+    spec: &CommandSpec,
+    args: &[&'k [u8]],
+    is_whole: bool,
+) -> impl Iterator<Item = &'k [u8]> {
+    let has_none = is_whole && spec.is_on_data() && spec.keys_in(args).next().is_none();
+    spec.keys_in(args).chain(has_none.then_some(&b""[..]))
 }
 
 /// Whether a command may have to be split among nodes, now or after a hand-over.

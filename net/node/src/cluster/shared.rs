@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use fulmar_cluster::Layout;
 use fulmar_cluster::{ClusterId, ClusterSecret, Incarnation, NodeId, Time};
 
 use super::board::Board;
@@ -54,12 +55,15 @@ pub(crate) struct Shared {
     pub(crate) replicating_at: Counter,
     /// The members that the first core has to tell what they may have missed.
     pub(crate) news_due: Mutex<BTreeSet<NodeId>>,
+    /// When the last `flush_all` that this node has announced was asked for.
+    pub(crate) announced_flush: AtomicU64,
     /// This node as clients see it.
     pub(crate) member_view: MemberView,
     cluster: Mutex<Option<ClusterId>>,
     pub(crate) lease: ServingLease,
     /// It has served nothing for so long that commands no longer wait for it.
     is_down: AtomicBool,
+    is_whole: AtomicBool,
     /// The topology that the node has started with, if any, is not published yet.
     pub(crate) is_starting: AtomicBool,
     /// How much longer than usual to wait for other nodes, since this one is running late.
@@ -89,6 +93,7 @@ impl Shared {
     ) -> Self {
         Self {
             secret: ClusterSecret::new(&config.secret),
+            is_whole: AtomicBool::new(config.layout == Layout::Whole),
             config,
             own,
             incarnation,
@@ -99,6 +104,7 @@ impl Shared {
             overloaded: BusyNodes::default(),
             replicating_at: Counter::default(),
             news_due: Mutex::default(),
+            announced_flush: AtomicU64::new(0),
             member_view,
             cluster: Mutex::default(),
             lease: ServingLease::default(),
@@ -119,6 +125,16 @@ impl Shared {
     #[inline]
     pub(crate) fn serving(&self) -> Serving {
         self.lease.get()
+    }
+
+    /// Whether clients see a single server: by the newest view, or before there is one, by the settings.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.is_whole.load(Ordering::Relaxed)
+    }
+
+    /// True if that is a change.
+    pub(crate) fn set_whole(&self, is_whole: bool) -> bool {
+        self.is_whole.swap(is_whole, Ordering::Relaxed) != is_whole
     }
 
     /// Whether this node has served nothing for so long that commands no longer wait for it.

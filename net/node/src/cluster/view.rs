@@ -38,6 +38,8 @@ pub(crate) struct View {
     encrypted: OnceLock<ClusterView>,
     with_resp_ports: OnceLock<ClusterView>,
     owners: Box<[Owner]>,
+    /// This node is a replica of a sole primary.
+    pub(crate) is_whole_replica: bool,
     /// The members that execute a command on all keys, by seniority. A branch names those of the other side as
     /// well, but gives them no ranges.
     pub(crate) key_holders: Box<[NodeId]>,
@@ -72,6 +74,8 @@ impl View {
             encrypted: OnceLock::new(),
             with_resp_ports: OnceLock::new(),
             owners,
+            is_whole_replica: topology.is_whole()
+                && topology.whole_replicas().any(|node| node == own),
             key_holders: key_holders(&topology),
             informed: informed(&topology, before),
             is_late: AtomicBool::new(false),
@@ -117,6 +121,12 @@ impl View {
     #[inline]
     pub(crate) fn owner(&self, range: Range) -> Owner {
         self.owners[usize::from(range.index())]
+    }
+
+    /// The owner of all ranges, if the cluster has a sole primary.
+    #[inline]
+    pub(crate) fn sole_owner(&self) -> Option<Owner> {
+        self.topology().is_whole().then(|| self.owners[0])
     }
 
     /// Notes which members have applied this topology.
@@ -181,7 +191,8 @@ impl View {
 fn key_holders(topology: &Topology) -> Box<[NodeId]> {
     let is_primary = |id| topology.ranges().any(|(_, copies)| copies.primary == id);
     let members = topology.members().iter().map(|member| member.id);
-    (members.filter(|&id| topology.branch().is_none() || is_primary(id))).collect()
+    (members.filter(|&id| topology.branch().is_none() && !topology.is_whole() || is_primary(id)))
+        .collect()
 }
 
 fn departures(topology: &Topology, before: Option<&View>) -> Box<[(NodeId, Epoch)]> {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use fulmar_cluster::Layout;
 use fulmar_cluster::{FormatLevel, Zone};
 
 use super::endpoint::Endpoint;
@@ -37,6 +38,8 @@ pub struct ClusterConfig {
     pub bootstrap_expect: Option<u16>,
     /// Replicas of each range, beside its primary. The founder's value applies to the cluster.
     pub replicas: u8,
+    /// The layout of a cluster that this node founds.
+    pub layout: Layout,
     /// Nodes in one zone may fail together.
     pub zone: Zone,
     /// Its share of the ranges, relative to that of other nodes.
@@ -85,6 +88,7 @@ impl ClusterConfig {
             join: Vec::new(),
             bootstrap_expect: None,
             replicas: 1,
+            layout: Layout::Spread,
             zone: Zone::default(),
             weight: 1,
             directory: "".into(),

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use fulmar_commands::acl::Password;
 use fulmar_engine::Eviction;
-use fulmar_shard::{Databases, RangeOf};
+use fulmar_shard::{RangeOf, WHOLE_DATABASES_COUNT};
 
 use self::bind::Bind;
 use self::change::ConfigChange;
@@ -177,12 +177,11 @@ impl Config {
         usize::from(self.shards) + usize::from(self.cluster.is_some())
     }
 
-    /// The databases that clients can select.
-    pub(crate) fn selectable(&self) -> Databases {
-        Databases {
-            count: self.databases,
-            is_clustered: self.cluster.is_some(),
-        }
+    /// The databases that the shards have. All nodes of a cluster must agree on that, whatever its layout becomes.
+    pub(crate) fn databases_count(&self) -> u8 {
+        self.cluster
+            .as_ref()
+            .map_or(self.databases, |_| WHOLE_DATABASES_COUNT)
     }
 
     /// How the range of a key is computed.

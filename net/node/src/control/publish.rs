@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use fulmar_cluster::Layout;
 use fulmar_cluster::coordinator::Serving as ServingState;
 use fulmar_cluster::membership::Identity;
 use fulmar_cluster::{NodeId, Time, Topology};
@@ -144,6 +145,10 @@ impl Control<'_> {
                 view.mark_superseded();
             }
             self.published = Some((now, Arc::clone(&view)));
+            if self.shared.set_whole(topology.is_whole()) {
+                // Clients need other checks now.
+                self.process.access.renew();
+            }
             self.shared.views.publish(Arc::clone(&view));
             self.announce_master(&view.cluster);
             self.shared.bump_ack_generation();
@@ -206,6 +211,10 @@ impl Control<'_> {
 
 /// Whether a member has complete copies of all ranges that it should have.
 fn is_synced(view: &ClusterView) -> bool {
+    // A node that comes back as a standby must not let a rolling restart go on before its replacement is filled.
+    if view.topology().layout() == Layout::Whole {
+        return !view.has_moves();
+    }
     let (copies, learned) = view.own_copies();
     copies > 0 && learned == 0 && view.own_copies_to_fill() == 0
 }

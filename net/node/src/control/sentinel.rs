@@ -18,8 +18,8 @@ const SWITCH_MASTER: &str = "+switch-master";
 
 #[derive(Default)]
 pub(super) struct SentinelWatch {
-    /// The master as clients reach it, without and with TLS.
-    masters: [Option<Instance>; 2],
+    /// The nodes as clients were last told of them, without and with TLS.
+    announced: [Vec<Instance>; 2],
     greets_at: Time,
 }
 
@@ -30,7 +30,9 @@ impl Control<'_> {
         if self.process.config.sentinel_port.is_some()
             && let Some(nodes) = dispatcher.nodes_mut()
         {
-            let master = self.sentinel.masters[0].as_ref().and_then(|one| one.member);
+            let master = self.sentinel.announced[0]
+                .first()
+                .and_then(|one| one.member);
             lock(&self.shared.sentinels).disconnected = master
                 .map(|(node, _)| node)
                 .filter(|&node| node != self.shared.own && !nodes.want_control_link(node));
@@ -97,12 +99,14 @@ impl Control<'_> {
     pub(super) fn announce_master(&mut self, view: &ClusterView) {
         self.sentinel.greets_at = Time(0);
         for is_encrypted in [false, true] {
-            let live: Vec<_> =
-                Instance::all_in(view, &lock(&self.shared.sentinels).down, is_encrypted).collect();
-            let master = &mut self.sentinel.masters[usize::from(is_encrypted)];
-            let Some(old) = live.first().and_then(|new| master.replace(new.clone())) else {
+            let live = Instance::all_in(view, &lock(&self.shared.sentinels).down, is_encrypted);
+            if live.is_empty() {
                 continue;
-            };
+            }
+            let old = std::mem::replace(
+                &mut self.sentinel.announced[usize::from(is_encrypted)],
+                live.clone(),
+            );
             for name in &self.process.config.sentinel_names {
                 for (channel, text) in events(name, &old, &live) {
                     self.publish_event(channel, &text, is_encrypted);
@@ -135,12 +139,15 @@ fn decode_greeting(mut bytes: &[u8]) -> Result<(NodeId, Incarnation, u16), TryGe
     ))
 }
 
-/// The channels and messages that tell of the change from the master `old` to the first of `live`.
-fn events(name: &str, old: &Instance, live: &[Instance]) -> Vec<(&'static str, String)> {
+/// The channels and messages that tell of a change of the live nodes.
+fn events(name: &str, before: &[Instance], live: &[Instance]) -> Vec<(&'static str, String)> {
     let address = |one: &Instance| format!("{} {}", one.host, one.port);
-    let (old, new) = (address(old), address(&live[0]));
     let mut events = Vec::new();
-    if live.iter().all(|one| address(one) != old) {
+    let Some(master) = before.first() else {
+        return events;
+    };
+    let (old, new) = (address(master), address(&live[0]));
+    if !master.is_down && live.iter().all(|one| one.is_down || address(one) != old) {
         let (count, quorum) = (live.len(), quorum_of(live));
         events.push(("+sdown", format!("master {name} {old}")));
         events.push((
@@ -150,6 +157,24 @@ fn events(name: &str, old: &Instance, live: &[Instance]) -> Vec<(&'static str, S
     }
     if old != new {
         events.push((SWITCH_MASTER, format!("{name} {old} {new}")));
+    }
+    let replica =
+        |Instance {
+             host,
+             replica_port: port,
+             ..
+         }: &Instance| format!("slave {host}:{port} {host} {port} @ {name} {new}");
+    for one in live
+        .iter()
+        .filter(|one| one.is_replica && (old != new || !before.contains(one)))
+    {
+        events.push(("+slave", replica(one)));
+    }
+    for one in before
+        .iter()
+        .filter(|one| one.is_replica && live.iter().all(|other| other.member != one.member))
+    {
+        events.push(("+sdown", replica(one)));
     }
     events
 }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use fulmar_cluster::Layout;
 use fulmar_cluster::replication::Unsaved;
 use fulmar_cluster::{Copies, Member, NodeId, Range, Time, Topology};
 
@@ -61,6 +62,7 @@ impl Control<'_> {
             return false;
         };
         if !std::mem::replace(&mut task.is_posted, true) {
+            self.process.incoming_cuts.prepare_for(&task.work);
             self.shared.board.post(&task.work);
             self.wake_all = true;
         }
@@ -134,6 +136,13 @@ impl Control<'_> {
         note(topology, self.shared.own);
         match &self.installed {
             Some(before) => self.log_member_changes(before, topology),
+            None if self.shared.config.layout == Layout::Whole
+                && topology.layout() != Layout::Whole =>
+            {
+                tracing::warn!(
+                    "--layout has no effect: the cluster is spread; see `fulmar cluster layout`"
+                );
+            }
             None if topology.format_level() > self.shared.config.format_level => {
                 let level = topology.format_level();
                 tracing::warn!("--format-level has no effect: the cluster is at level {level}");
@@ -151,6 +160,18 @@ impl Control<'_> {
     /// Logs and counts what a failover has lost, and counts what a drain has.
     fn count_losses(&mut self, topology: &Topology, given_up: Unsaved, writes_behind: u64) {
         let status = &mut self.admin_status;
+        let start = (self.shared.own, self.shared.incarnation);
+        let is_failover = self.installed.as_ref().is_some_and(|before| {
+            let is_gone =
+                |old| before.member(old) != topology.member(old) || topology.branch().is_some();
+            before.is_life_of(start.0, start.1) && before.sole_primary().is_some_and(is_gone)
+        });
+        if self.process.incoming_cuts.note_installed(topology, start) && is_failover {
+            status.inexact_failovers += 1;
+            tracing::warn!(
+                "this node takes over before it had caught up, and may have parts of transactions"
+            );
+        }
         status.writes_behind += writes_behind;
         if self.leaving_since.is_some() {
             status.given_up += given_up;
@@ -198,6 +219,9 @@ impl Control<'_> {
             tracing::info!(
                 "the format level is now {level}; nodes of older releases can no longer join"
             );
+        }
+        if topology.layout() != before.layout() {
+            tracing::info!("the layout is now {}", topology.layout());
         }
         if before.branch().is_none() && topology.branch().is_some() {
             tracing::warn!(

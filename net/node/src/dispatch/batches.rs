@@ -298,7 +298,7 @@ impl<'n> Dispatcher<'n> {
     fn postpones(&self, batch: &Batch) -> bool {
         let gate = &self.process.cores[batch.home].gate;
         let is_held_back = |next: &Request| {
-            let range = Range::from_index(next.key(b"").range());
+            let range = Range::from_index(next.key(b"").plain_range());
             next.id.spec().is_write() && gate.holds_back(range)
         };
         batch.is_slow && (self.is_resting() || batch.remaining().first().is_some_and(is_held_back))

@@ -14,6 +14,7 @@
 
 mod batches;
 mod cleanups;
+mod cuts;
 pub(crate) mod fanout;
 pub(crate) mod fiber;
 pub(crate) mod halt;
@@ -233,6 +234,12 @@ impl<'n> Dispatcher<'n> {
         self.nodes()?.view()
     }
 
+    /// Whether its cluster has a sole primary.
+    #[inline]
+    pub(crate) fn is_whole(&self) -> bool {
+        self.view().is_some_and(|view| view.sole_owner().is_some())
+    }
+
     /// The epoch of the current topology; 0 without one.
     pub(crate) fn epoch(&self) -> cluster::Epoch {
         self.nodes().map_or(cluster::Epoch(0), RemoteNodes::epoch)
@@ -409,7 +416,7 @@ impl<'n> Dispatcher<'n> {
                 call.spec,
                 call.argv.args,
                 (call.access(), None),
-                Some((shard, key.range())),
+                Some((shard, key.plain_range())),
                 tokens,
             )?;
         }
@@ -587,6 +594,7 @@ impl<'n> Dispatcher<'n> {
         first: Option<(ShardIndex, u16)>,
         tokens: &mut Tokens<'n>,
     ) -> Attempt {
+        self.align_with_cuts(access, tokens);
         let is_write = access == Access::Write;
         let placement = self.placement;
         let mut is_served = serves(
@@ -644,7 +652,7 @@ impl<'n> Dispatcher<'n> {
             tokens,
             scripts: Rc::clone(&self.scripts),
             placement: self.placement,
-            databases: self.process.config.selectable(),
+            databases: self.process.databases(),
             database: Database::FIRST,
             publisher: self.publisher(),
             client,

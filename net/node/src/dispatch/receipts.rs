@@ -3,7 +3,7 @@
 use fulmar_cluster::Range;
 use fulmar_cluster::replication::{Receipt, WriteId};
 use fulmar_commands::table::CommandSpec;
-use fulmar_engine::{Database, Key};
+use fulmar_engine::Key;
 use fulmar_protocol::CommandError;
 use fulmar_shard::Single;
 use fulmar_shard::{Shard, ShardIndex, ShardMask};
@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 use super::Call;
 use super::Dispatcher;
 use super::halt::Attempt;
+use crate::cluster::route::keys_or_empty;
 use crate::shards::token::Tokens;
 use crate::wire::replies::Replies;
 
@@ -38,7 +39,7 @@ impl DueReceipt {
     /// Adds the command, or one of the transaction.
     pub(crate) fn add(&mut self, spec: &CommandSpec, args: &[&[u8]], dispatcher: &Dispatcher<'_>) {
         self.is_idempotent &= spec.may_repeat(args) && self.ranges.is_empty();
-        for key in spec.keys_in(args).filter(|_| spec.is_write()) {
+        for key in keys_or_empty(spec, args, dispatcher.is_whole()).filter(|_| spec.is_write()) {
             let range = dispatcher.placement.range_of.range(key);
             let placed = (dispatcher.placement.homes.home(range), range);
             if let Err(index) = self.ranges.binary_search_by_key(&range, |one| one.1) {
@@ -92,7 +93,7 @@ impl Dispatcher<'_> {
         };
         let file = |range| shard.file_receipt(receipt, range, self.now());
         match spec.has_one_key {
-            true => Range::from_index(key.in_database(Database::FIRST).range())
+            true => Range::from_index(key.plain_range())
                 .into_iter()
                 .for_each(file),
             false => spec

@@ -4,13 +4,16 @@
 //! 2. A large write takes longer than that to send, so its reply is held until the replicas have it.
 //! 3. After a slow command, the clients that send such commands rest for as long, unless replication has nothing to do.
 
+use fulmar_cluster::replication::Replication;
 use fulmar_cluster::{Range, ShardIndex};
+use fulmar_shard::Shard;
 
 use super::Dispatcher;
 use super::time_slice::SLICE_US;
 use super::waits::Wake;
 use crate::forward::forwards::Destination;
 use crate::host::ConnectionId;
+use crate::link::cuts::Pressure;
 use crate::shards::message::LargeWrites;
 use crate::shards::token::Tokens;
 use crate::wire::replies::Replies;
@@ -47,27 +50,46 @@ impl Dispatcher<'_> {
     pub(crate) fn replicate(&mut self) -> bool {
         let (now, mut tokens) = (self.now(), Tokens::new(&self.process.shards));
         self.has_unsent_writes = !tokens.try_take(self.own);
-        let (false, Some(nodes)) = (self.has_unsent_writes, &mut self.nodes) else {
+        if self.has_unsent_writes {
             self.prefer_replication();
             return false;
-        };
-        let shard = tokens.shard(self.own);
-        let has_reports = self.worker.turn(shard, self.process, now);
-        self.has_unsent_writes = nodes.replicate(shard, now);
-        if let Some(replication) = shard.replication() {
-            let backlog =
-                nodes.backlog(replication, shard.has_many_old_values(), now.cluster_time());
-            let (gate, last) = (&self.handle.gate, shard.last_large_write());
-            if gate.set(&backlog, last, now.cluster_time())
-                && self.waits.due(Wake::Cluster).is_some()
-            {
-                self.waits.wake_by(Wake::Cluster, now.cluster_time());
-            }
-            if self.has_unsent_writes || gate.is_lagging() || !gate.is_saved(last) {
-                self.prefer_replication();
-            }
         }
+        self.close_cut(&mut tokens);
+        let (shard, cuts) = (tokens.shard(self.own), &self.process.outgoing_cuts);
+        self.has_unsent_writes = self.apply_cuts(shard);
+        let has_reports = self.worker.turn(shard, self.process, now);
+        self.has_unsent_writes |= self
+            .nodes
+            .as_mut()
+            .is_some_and(|nodes| nodes.replicate(shard, cuts, now));
+        let is_sole_primary = shard
+            .replication()
+            .is_some_and(Replication::is_sole_primary);
+        let pressure = is_sole_primary.then(|| self.report_to_leader(&mut tokens));
+        self.lead_cuts(is_sole_primary, &mut tokens);
+        self.set_gate(tokens.shard(self.own), pressure.as_ref());
         has_reports
+    }
+
+    fn set_gate(&mut self, shard: &Shard, pressure: Option<&Pressure>) {
+        let now = self.now().cluster_time();
+        let (Some(replication), Some(nodes)) = (shard.replication(), &mut self.nodes) else {
+            return;
+        };
+        let is_urgent = shard.has_many_old_values() || pressure.is_some_and(|one| one.is_urgent);
+        let backlog = nodes.backlog(
+            replication,
+            pressure.map(|one| &one.awaited[..]),
+            is_urgent,
+            now,
+        );
+        let (gate, last) = (&self.handle.gate, shard.last_large_write());
+        if gate.set(&backlog, last, now) && self.waits.due(Wake::Cluster).is_some() {
+            self.waits.wake_by(Wake::Cluster, now);
+        }
+        if self.has_unsent_writes || gate.is_lagging() || !gate.is_saved(last) {
+            self.prefer_replication();
+        }
     }
 
     /// Whether a write to this range, or without one to any range of the shard, has to wait for the replicas.

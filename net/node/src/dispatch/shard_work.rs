@@ -58,6 +58,7 @@ impl ShardWorker {
         let is_at_home = |range| process.homes.home(range) == index;
         let outcome = work.map(|work| {
             self.follow(&work, shared.own, is_at_home);
+            process.incoming_cuts.apply_queue(shard, now);
             work.run_on(shard, now)
         });
         let (ready, complete) = (self.take_ready(shard), self.complete_learners(shard, now));

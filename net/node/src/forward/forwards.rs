@@ -27,6 +27,7 @@ use fulmar_commands::table::{CommandId, Group};
 use fulmar_protocol::node::{ForwardStatus, HOPS_MAX, OutOfStep, Part, Status};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
+use fulmar_shard::Database;
 use fulmar_shard::{Budget, Bug, Input};
 
 use super::short_replies::ShortReplies;
@@ -134,6 +135,8 @@ pub(crate) struct Forward {
     pub(crate) relay: Option<NodeId>,
     /// The range of its keys, by which it is routed again; `None`: it is only for that node.
     pub(crate) range: Option<Range>,
+    pub(crate) database: Database,
+    pub(crate) is_for_sole_primary: bool,
     /// A replica may answer it.
     pub(crate) may_read_replica: bool,
     /// The user whose rights limit the commands of its scripts; `None`: they are not limited.
@@ -264,6 +267,8 @@ impl Forward {
             node,
             relay: None,
             range,
+            database: Database::FIRST,
+            is_for_sole_primary: false,
             may_read_replica: false,
             user: None,
             redirection: None,

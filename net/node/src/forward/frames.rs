@@ -167,6 +167,7 @@ mod tests {
         },
         copy_reads: None,
         write_id: None,
+        database: 0,
     };
 
     /// Assembles a command from these frames; `None` if it fits in one.

@@ -30,6 +30,9 @@ const LAST_TRY_MS: u64 = 200;
 /// A part that was held back has at least this much time.
 const HELD_BACK_MS: u64 = LAST_TRY_MS + 100;
 
+/// In a queue for a sole primary, it stays with the commands on data.
+pub(crate) const SELECT: CommandId = CommandId::named("select");
+
 /// Which share of which command a piece is.
 #[derive(Debug)]
 struct Label {
@@ -309,6 +312,9 @@ impl Gather {
             let first = owners.next();
             let is_together = owners.all(|owner| Some(owner) == first);
             drop(owners);
+            let sole_owner = view
+                .sole_owner()
+                .filter(|_| whole.spec.is_on_data() || whole.spec.id == SELECT);
             match (whole.spec.keys, piece.label.owner) {
                 (_, Owner::Node(node))
                     if piece.label.is_bound && view.topology().member(node).is_none() =>
@@ -317,6 +323,10 @@ impl Gather {
                 }
                 _ if piece.label.is_bound => {
                     whole.is_unsure |= has_moved;
+                    self.unsent.push(piece);
+                }
+                _ if sole_owner.is_some() => {
+                    piece.label.owner = sole_owner.unwrap_or(Owner::Own);
                     self.unsent.push(piece);
                 }
                 (Keys::All(_), _) => self.unsent.extend(piece.for_each_member(view)),

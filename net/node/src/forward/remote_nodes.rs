@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fulmar_cluster::replication::{Backlog, Replication};
 use fulmar_cluster::{Epoch, FormatLevel, NodeId, ShardIndex, Slot, Time};
 use fulmar_engine::KeyHasher;
 use fulmar_protocol::command::Argv;
@@ -13,7 +12,7 @@ use fulmar_protocol::node::{
     Purpose, Reply, ReplyForm, Status,
 };
 use fulmar_protocol::resp::RespVersion;
-use fulmar_shard::{Budget, Bug, Now, Shard};
+use fulmar_shard::{Budget, Bug};
 
 use super::forwards::{
     Destination, FORWARD_MS_MAX, Failure, Filled, Forward, ForwardCounts, Forwards, RequestId,
@@ -26,10 +25,13 @@ use crate::cluster::serving::Serving;
 use crate::cluster::shared::Shared;
 use crate::cluster::view::{CachedView, Owner, View};
 use crate::host::{ConnectionId, Delivery};
+use crate::link::cuts::CutLeader;
 use crate::link::greeting::LocalNode;
 use crate::link::links::{BUSY_MS_MAX, Ended, LinkAction, LinkName, Links, Remote, SILENT_MS_MAX};
 use crate::link::relays::Relays;
-use crate::link::replicate::{Broken, replicate};
+use crate::link::replicate::Broken;
+
+mod replication;
 
 /// The other nodes, as one core sees them.
 pub(crate) struct RemoteNodes<'n> {
@@ -54,6 +56,8 @@ pub(crate) struct RemoteNodes<'n> {
     /// The view or a link has changed, so waiting commands may be sent.
     has_changed: bool,
     broken: Broken,
+    /// Only that of core 0 is used.
+    pub(crate) leader: CutLeader,
     /// The index of this core, and the number of cores.
     core: ShardIndex,
     cores: u16,
@@ -62,10 +66,6 @@ pub(crate) struct RemoteNodes<'n> {
     is_timer_set: bool,
 }
 
-/// Nobody waits for a replica that has not answered for this long. A busy one has said so by then.
-const REPLICA_SILENT_MS: u64 = 500;
-/// How often the links are checked while a replica's answer takes at least this long.
-const STALL_CHECK_MS: u64 = 10;
 /// An idle core turns more often than this. A longer gap was a long command or a stall, and counts for no deadline.
 pub(crate) const TURN_GAP_MS_MAX: u64 = 250;
 /// The timer is never set further ahead than this, since a command that begins to wait later must not wait for it.
@@ -101,6 +101,7 @@ impl<'n> RemoteNodes<'n> {
             now: Time(0),
             has_changed: false,
             broken: Broken::default(),
+            leader: CutLeader::default(),
         }
     }
 
@@ -189,7 +190,8 @@ impl<'n> RemoteNodes<'n> {
     fn reroute(&mut self) {
         if let Some(view) = self.view.get() {
             let topology = view.topology();
-            let is_owner = |node, range| topology.copies(range).primary == node;
+            let is_owner =
+                |node, range| topology.copies(range).primary == node && !topology.is_whole();
             let is_member = |node| topology.member(node).is_some();
             let working: Vec<_> = self.links.reached(Purpose::Forward, self.now).collect();
             self.forwards.handle_members(self.now, &working, is_member);
@@ -492,7 +494,9 @@ impl<'n> RemoteNodes<'n> {
         }
         forward.was_in_branch |= view.topology().branch().is_some();
         let copies = self.hot_copies.as_mut();
-        let copies = copies.filter(|_| forward.is_keepable());
+        forward.is_for_sole_primary = view.topology().is_whole();
+        // A single server's reads are never stale.
+        let copies = copies.filter(|_| forward.is_keepable() && !forward.is_for_sole_primary);
         let copy_reads = forward.args.with_argv(|argv| {
             let copy_reads = copies.map(|copies| copies.take_reads(argv.args[1]));
             let head = ForwardHead {
@@ -500,6 +504,7 @@ impl<'n> RemoteNodes<'n> {
                 options,
                 copy_reads,
                 write_id: forward.write_id.map(|id| (id.slot, id.sequence)),
+                database: forward.database.0,
             };
             if forward.needs_reply_room(argv.args, self.budget) {
                 Encoder::new(writer).reply_room(self.budget.reply_room() as u64);
@@ -567,45 +572,6 @@ impl<'n> RemoteNodes<'n> {
                 self.forwards.retry_later(forward, self.now);
             }
         }
-    }
-
-    /// Sends this core's writes to their copies on other nodes; true if there are more.
-    pub(crate) fn replicate(&mut self, shard: &mut Shard, now: Now) -> bool {
-        let left = replicate(shard, &mut self.links, &mut self.broken, now);
-        self.sync_at = left.sync_at;
-        left.is_more
-    }
-
-    /// What the replicas that are alive and take data have yet to acknowledge. With `is_urgent`, all of that is late.
-    #[inline]
-    pub(crate) fn backlog(
-        &mut self,
-        replication: &Replication,
-        is_urgent: bool,
-        now: Time,
-    ) -> Backlog {
-        let lag_ms_max = u64::from(self.shared.config.replica_lag_ms_max);
-        let due = if is_urgent {
-            now
-        } else {
-            Time(now.0.saturating_sub(lag_ms_max / 2))
-        };
-        let is_busy = |node| {
-            self.links.busy.contains(&node)
-                && self.shared.overloaded.contains(node)
-                && self
-                    .links
-                    .reached(Purpose::Replicate, now)
-                    .any(|(one, _)| one == node)
-        };
-        replication.backlog(due, now, |node, silent_ms| {
-            if silent_ms >= STALL_CHECK_MS && lag_ms_max > 0 {
-                self.stall_check_at
-                    .get_or_insert_with(|| now.plus_ms(STALL_CHECK_MS));
-            }
-            let takes_data = silent_ms < REPLICA_SILENT_MS && !self.links.has_stalled(node, now);
-            lag_ms_max > 0 && (takes_data || is_busy(node))
-        })
     }
 
     /// Sends a published message to the other members that `is_meant` names. It is lost for those that can't be

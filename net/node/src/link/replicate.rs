@@ -1,12 +1,14 @@
 //! Writes the messages of a core's replication to the links at the end of a turn: for copies on other nodes,
-//! and for the primaries that it follows.
+//! and for the primaries that it follows. Also applies the batches of these.
 
 use fulmar_cluster::replication::limits::BATCH_BYTES_MAX;
 use fulmar_cluster::replication::{
     Address, ControlEncoder, EntryEncoder, HEADER_BYTES, Header, Replication,
 };
+use fulmar_cluster::replication::{Entry, Verdict, decode_entry};
 use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::node::{Encoder, PayloadEncoder, Purpose};
+use fulmar_shard::Writes;
 use fulmar_shard::{Now, Shard, ShardStore};
 
 use super::links::LINK_BYTES_MAX;
@@ -22,6 +24,10 @@ pub(crate) struct Broken(Vec<NodeId>);
 impl Broken {
     pub(crate) fn has(&self, node: NodeId) -> bool {
         self.0.contains(&node)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub(crate) fn note(&mut self, node: NodeId) {
@@ -57,7 +63,7 @@ pub(crate) fn replicate(
         end_sessions(replication, store, broken);
         let time = now.cluster_time();
         let mut is_more = replication.advance(store, time);
-        let followers: Vec<Address> = replication.followers().collect();
+        let followers: Vec<Address> = direct_followers(replication).collect();
         for to in followers {
             is_more |= send_batches(to, replication, store, (links, bytes_max), time);
         }
@@ -65,19 +71,24 @@ pub(crate) fn replicate(
         for from in sources {
             send_messages(from, replication, links, time);
         }
-        is_more |= replication.has_unread_log();
+        is_more |= !replication.is_whole() && replication.has_unread_log();
         let sync_at = replication.sync_resumes_at();
         Remaining { is_more, sync_at }
     });
     replicated.unwrap_or_default()
 }
 
+/// Those that get their batches on this core's links, and not in cuts.
+fn direct_followers(replication: &Replication) -> impl Iterator<Item = Address> {
+    replication.followers().filter(|_| !replication.is_whole())
+}
+
 fn end_sessions(replication: &mut Replication, store: &mut ShardStore<'_>, broken: &mut Broken) {
-    if broken.0.is_empty() {
+    if broken.is_empty() {
         return;
     }
     let is_broken = |address: &Address| broken.has(address.core.node);
-    let followers: Vec<Address> = replication.followers().filter(is_broken).collect();
+    let followers: Vec<Address> = direct_followers(replication).filter(is_broken).collect();
     for follower in followers {
         replication.handle_disconnected(follower.core);
     }
@@ -108,22 +119,64 @@ fn send_batches(
             // The bytes in the buffer must be sent first. Then the core gets another turn.
             return false;
         };
-        let start = out.len();
-        let mut encoder = Encoder::new(out);
-        // The batch contains remaining times to live, which decrease while it is on its way.
-        encoder.clock(now.0);
-        let mut batch = encoder.batch();
-        begin(&mut batch);
-        let mut entries = EntryEncoder(batch.payload());
-        if let Some(header) = replication.poll_batch(to.core, store, now, &mut entries) {
-            finish(batch, &header);
-        } else {
-            drop(batch);
-            out.truncate(start);
+        if !encode_batch(to, replication, store, out, now) {
             return false;
         }
     }
     true
+}
+
+/// Appends the next batch for a follower's core; false if there is none.
+pub(super) fn encode_batch(
+    to: Address,
+    replication: &mut Replication,
+    store: &ShardStore<'_>,
+    out: &mut Vec<u8>,
+    now: Time,
+) -> bool {
+    let start = out.len();
+    let mut encoder = Encoder::new(out);
+    // The batch contains remaining times to live, which decrease while it is on its way.
+    encoder.clock(now.0);
+    let mut batch = encoder.batch();
+    begin(&mut batch);
+    let Some(header) =
+        replication.poll_batch(to.core, store, now, &mut EntryEncoder(batch.payload()))
+    else {
+        drop(batch);
+        out.truncate(start);
+        return false;
+    };
+    finish(batch, &header);
+    true
+}
+
+/// Applies a primary's batch that was on its way for `late_ms`, if the verdict says so. `None` if it is invalid.
+pub(crate) fn apply_batch(
+    (header, mut entries): (&Header, &[u8]),
+    late_ms: u64,
+    shard: &mut Shard,
+    now: Now,
+) -> Option<Verdict> {
+    // The primary has had its reserve for these writes.
+    let budget = shard
+        .budget
+        .as_ref()
+        .filter(|budget| budget.is_full())
+        .cloned();
+    let _claim = budget.map(|budget| budget.claim(Writes::Storing(0), shard));
+    shard.replicate(now, |replication, store| {
+        store.late_ms = late_ms;
+        let verdict = replication.begin_batch(header, store);
+        let mut apply =
+            |entry: &Entry<'_>| replication.handle_entry(entry, store, now.cluster_time());
+        let mut outcome = Ok(());
+        while verdict == Verdict::Apply && !entries.is_empty() && outcome.is_ok() {
+            outcome = decode_entry(&mut entries, &mut apply);
+        }
+        replication.end_batch();
+        outcome.ok().map(|()| verdict)
+    })?
 }
 
 fn send_messages(from: Address, replication: &mut Replication, links: &mut Links, now: Time) {

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use fulmar_cluster::HomeTable;
 use fulmar_commands::table::CommandId;
 use fulmar_engine::KeyHasher;
+use fulmar_shard::Databases;
 use fulmar_shard::{Budget, Shard, ShardStats};
 
 use self::core_handle::CoreHandle;
@@ -21,6 +22,7 @@ use crate::cluster::stop_mark;
 use crate::config::tuning::Tuning;
 use crate::config::{Config, Dispatch, Io};
 use crate::host::Host;
+use crate::link::cuts::{IncomingCuts, OutgoingCuts};
 use crate::push::monitors::Monitors;
 use crate::push::pubsub::{KeyEvents, PubSub};
 use crate::push::tracking::Tracking;
@@ -73,6 +75,8 @@ pub(crate) struct Process {
     pub(crate) errors: crate::stats::errors::Errors,
     /// The shared state of the cluster, if this is a node of one.
     pub(crate) cluster: Option<Shared>,
+    pub(crate) outgoing_cuts: OutgoingCuts,
+    pub(crate) incoming_cuts: IncomingCuts,
     /// The number of cores that serve clients. These are the first ones.
     serving: AtomicUsize,
     stopping: AtomicBool,
@@ -120,6 +124,8 @@ impl Process {
                 &budget,
                 parts.started,
             ),
+            outgoing_cuts: OutgoingCuts::new(cores_count, &budget),
+            incoming_cuts: IncomingCuts::new(cores_count),
             budget,
             sheddable_bytes: (0..cores_count).map(|_| AtomicUsize::new(0)).collect(),
             clients: Clients::new(&parts.config),
@@ -220,6 +226,24 @@ impl Process {
 
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)
+    }
+
+    /// Whether it belongs to a cluster with a sole primary.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.cluster.as_ref().is_some_and(Shared::is_whole)
+    }
+
+    /// The databases that clients can select.
+    pub(crate) fn databases(&self) -> Databases {
+        let is_spread = self.cluster.is_some() && !self.is_whole();
+        Databases {
+            count: if is_spread {
+                1
+            } else {
+                self.config.databases_count()
+            },
+            is_spread,
+        }
     }
 
     /// Asks all cores to stop once other nodes have taken over this node's ranges, if there is a cluster.

@@ -107,6 +107,7 @@ impl ClusterView {
         write!(out, "cluster_id:{}\r\n", self.topology.cluster())?;
         write!(out, "cluster_node_id:{}\r\n", self.own)?;
         write!(out, "cluster_epoch:{}\r\n", self.topology.epoch().0)?;
+        write!(out, "cluster_layout:{}\r\n", self.topology.layout())?;
         write!(out, "cluster_ready:{}\r\n", u8::from(self.status.is_ready))?;
         self.write_provisional(out)?;
         write!(out, "cluster_members:{}\r\n", self.members.len())?;

@@ -23,6 +23,8 @@ pub(crate) fn report(process: &Process, now: Now) -> Report {
         stats: node_stats(process),
         cluster: cluster_view(process),
         sentinel: None,
+        is_at_replica: false,
+        is_cluster_client: false,
         now,
     }
 }
@@ -71,8 +73,7 @@ pub(crate) fn node_config(process: &Process) -> NodeConfig {
         has_password: !process.access.users().default_user().takes_any_password(),
         tls: tls_view(process),
         acl_file: path_text(process.access.file()),
-        is_clustered: process.config.cluster.is_some(),
-        databases: process.config.selectable(),
+        databases: process.databases(),
         busy_ms: process.scripts.watchdog.busy_ms.load(Ordering::Relaxed),
         script_ms_max: process.scripts.watchdog.ms_max.load(Ordering::Relaxed),
         latency_ms: process.latency_monitor.event_ms.load(Ordering::Relaxed),

@@ -73,8 +73,6 @@ pub(crate) struct NodeConfig {
     pub slowlog_len_max: u32,
     /// Whether clients need a password.
     pub has_password: bool,
-    /// Whether it is a node of a cluster, or will join one.
-    pub is_clustered: bool,
     /// Which databases clients can select.
     pub databases: Databases,
     /// LATENCY includes commands that take at least this many milliseconds; 0: none.

@@ -27,7 +27,18 @@ pub(crate) struct Report {
     pub cluster: Option<Arc<ClusterView>>,
     /// For a client at the Sentinel port: the live nodes, the master first.
     pub sentinel: Option<Vec<Instance>>,
+    /// The client is at the replica port; it knows the slot map.
+    pub is_at_replica: bool,
+    pub is_cluster_client: bool,
     pub now: Now,
+}
+
+impl Report {
+    fn shows_cluster(&self) -> bool {
+        self.cluster
+            .as_ref()
+            .is_some_and(|view| self.is_cluster_client || !view.topology().is_whole())
+    }
 }
 
 /// A section: its title, whether INFO without arguments includes it, and the function that writes it.
@@ -105,7 +116,7 @@ fn write_server(report: &Report, out: &mut String) -> fmt::Result {
     field(
         out,
         "redis_mode",
-        mode(report.sentinel.is_some(), report.cluster.is_some()),
+        mode(report.sentinel.is_some(), report.shows_cluster()),
     )?;
     field(out, "os", &facts.operating_system)?;
     field(out, "arch_bits", usize::BITS)?;
@@ -208,6 +219,22 @@ fn write_stats(report: &Report, out: &mut String) -> fmt::Result {
 
 fn write_replication(report: &Report, out: &mut String) -> fmt::Result {
     if let Some(cluster) = &report.cluster {
+        if report.is_at_replica
+            && cluster.topology().is_whole()
+            && let Some(master) = Instance::all_in(cluster, &[], false).first()
+        {
+            field(out, "role", "slave")?;
+            field(out, "master_host", &master.host)?;
+            field(out, "master_port", master.port)?;
+            field(
+                out,
+                "master_link_status",
+                if master.is_down { "down" } else { "up" },
+            )?;
+            field(out, "master_sync_in_progress", 0)?;
+            field(out, "slave_read_only", 1)?;
+            return field(out, "connected_slaves", 0);
+        }
         return cluster.write_replication(&report.stats.shards.replication, out);
     }
     field(out, "role", "master")?;
@@ -215,17 +242,29 @@ fn write_replication(report: &Report, out: &mut String) -> fmt::Result {
 }
 
 fn write_sentinel(report: &Report, out: &mut String) -> fmt::Result {
-    let Some(live @ [Instance { host, port, .. }, ..]) = report.sentinel.as_deref() else {
+    let Some(
+        live @ [
+            Instance {
+                host,
+                port,
+                is_down,
+                ..
+            },
+            ..,
+        ],
+    ) = report.sentinel.as_deref()
+    else {
         return field(out, "sentinel_masters", 0);
     };
     let names = &report.config.sentinel_names;
     field(out, "sentinel_masters", names.len())?;
     for (number, name) in names.iter().enumerate() {
-        write!(out, "master{number}:name={name},status=ok,")?;
+        let status = if *is_down { "sdown" } else { "ok" };
+        write!(out, "master{number}:name={name},status={status},")?;
         write!(
             out,
             "address={host}:{port},slaves={},sentinels={}\r\n",
-            live.len() - 1,
+            live.iter().filter(|one| one.is_replica).count(),
             live.len()
         )?;
     }
@@ -297,7 +336,7 @@ fn write_memcached(report: &Report, out: &mut String) -> fmt::Result {
 }
 
 fn write_cluster(report: &Report, out: &mut String) -> fmt::Result {
-    field(out, "cluster_enabled", u8::from(report.cluster.is_some()))?;
+    field(out, "cluster_enabled", u8::from(report.shows_cluster()))?;
     match &report.cluster {
         Some(cluster) => cluster.write_section(&report.stats, out),
         None => Ok(()),

@@ -1,5 +1,6 @@
 //! Checks whether a client may send a command now: by its user's rights, its subscriptions, loading and CLIENT PAUSE.
 
+use fulmar_commands::table::lookup;
 use fulmar_commands::table::{CommandId, CommandSpec, Flags, Group, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
@@ -25,6 +26,11 @@ impl Client {
             && !spec.flags.contains(Flags::LOADING)
         {
             return Err(CommandError::Loading.into());
+        }
+        if self.checks.has_lost_database && (spec.is_on_data() || spec.id == CommandId::EXEC) {
+            return Err(
+                CommandError::Other("the cluster is spread now, and has only database 0").into(),
+            );
         }
         match self.checks.is_paused && self.is_held_up(spec, args, context.dispatcher) {
             true => Err(Event::Tick.into()),
@@ -58,6 +64,28 @@ impl Client {
             return Err(CommandError::TooManyClients);
         }
         Ok(())
+    }
+
+    /// A replica refuses writes, but runs a script until that writes.
+    #[cold]
+    pub(super) fn attempt_read_only(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        if request.spec.scope != Scope::Script {
+            return Err(CommandError::ReadOnly.into());
+        }
+        let name = [request.spec.name, "_ro"].concat();
+        let args = &[&[name.as_bytes()], &request.argv.args[1..]].concat();
+        let argv = Argv {
+            args,
+            ..request.argv
+        };
+        self.attempt_admitted(
+            &mut Request::new(lookup(args)?, argv, request.chains, request.form),
+            context,
+        )
     }
 
     /// Checks the command of a subscriber or a monitor.

@@ -132,7 +132,8 @@ impl Client {
                 .cleanups
                 .end_transaction(self.transaction.abandon()),
             ConnectionCommand::Cluster(ClusterCommand::Map(map))
-                if self.state.endpoint == Endpoint::Primary || *map != ClusterMap::Nodes =>
+                if (self.state.endpoint == Endpoint::Primary || *map != ClusterMap::Nodes)
+                    && !self.state.sees_one_server(self.checks.is_whole) =>
             {
                 let view = context
                     .dispatcher
@@ -175,7 +176,7 @@ impl Client {
             self.restrict(context.dispatcher);
         }
         // It may have changed its own rights.
-        self.renew(context.dispatcher);
+        self.state.is_closing |= !self.renew(context.dispatcher);
         outcome
     }
 }

@@ -7,6 +7,7 @@ use fulmar_cluster::Epoch;
 use fulmar_commands::Transaction;
 use fulmar_commands::acl::User;
 use fulmar_commands::table::CommandId;
+use fulmar_shard::Database;
 use fulmar_shard::{Input, Now, Transit, Waiter};
 
 use super::jobs::news::News;
@@ -67,6 +68,10 @@ pub(super) struct Checks {
     pub(super) is_paused: bool,
     /// There are clients that use MONITOR.
     pub(super) is_monitored: bool,
+    /// Its cluster has a sole primary.
+    pub(super) is_whole: bool,
+    /// The cluster has been spread since the client selected its database.
+    pub(super) has_lost_database: bool,
 }
 
 /// The sender of requests.
@@ -194,7 +199,8 @@ impl Client {
     pub(super) fn mode(&self) -> ClientMode {
         let is_at_replica = self.state.endpoint == Endpoint::Replica;
         ClientMode {
-            is_cluster_aware: self.state.is_cluster_client || is_at_replica,
+            is_cluster_aware: self.state.is_cluster_client
+                || is_at_replica && !self.checks.is_whole,
             reads_replicas: self.state.reads_replicas(),
             is_at_replica,
         }
@@ -202,10 +208,15 @@ impl Client {
 
     /// The endpoint whose keys its commands on all keys mean.
     pub(super) fn endpoint(&self) -> Endpoint {
-        match self.mode().is_cluster_aware {
+        match self.mode().is_cluster_aware || self.is_read_only() {
             true => self.state.endpoint,
             false => Endpoint::Primary,
         }
+    }
+
+    /// Whether it takes this node for a replica of Redis.
+    pub(super) fn is_read_only(&self) -> bool {
+        self.state.endpoint == Endpoint::Replica && self.state.sees_one_server(self.checks.is_whole)
     }
 
     /// The held shards as this client sees them: in its database, and through its endpoint.
@@ -285,7 +296,12 @@ impl Client {
             self.checks.is_monitored = process.monitors.are_some();
             self.checks.is_limited = !state.is_authenticated() || !state.user.may_do_everything();
         }
+        self.checks.is_whole = process.is_whole();
+        self.checks.has_lost_database =
+            state.database != Database::FIRST && process.databases().is_spread;
         self.checks.is_restricted = self.checks.is_paused
+            || self.checks.has_lost_database
+            || self.is_read_only()
             || self.origin == Origin::Operator
             || self.origin == Origin::Resp
                 && (self.checks.is_monitored

@@ -52,20 +52,31 @@ impl Client {
             Handler::Server(parse) => Some(parse(args)?),
             Handler::Data(_) | Handler::Script => None,
         };
-        // A part of a gathered command is executed at once.
+        // A part of a gathered command is executed at once. So is a sole primary's write, which no hand-over may divide.
         if self.origin.can_wait()
             && context.aside.is_none()
             && self.state.write_id.is_none()
+            && !(spec.is_write() && context.dispatcher.is_whole())
             && let Some(sliced) = SlicedCommand::begin(spec, args)
         {
             context.require_no_pending()?;
-            self.begin(Box::new(Slices { sliced, us: 0 }), request.form);
+            let needs_all_ranges = spec.is_on_data() && self.sees_one_server(context.dispatcher);
+            let whole_in = needs_all_ranges.then(|| context.dispatcher.epoch());
+            self.begin(
+                Box::new(Slices {
+                    sliced,
+                    us: 0,
+                    whole_in,
+                }),
+                request.form,
+            );
             return Ok(());
         }
         // If only some of its keys leave this node meanwhile, it can't be split once it is in another core's batch.
         let may_be_split = || {
             self.origin.can_wait()
                 && context.dispatcher.nodes().is_some()
+                && !context.dispatcher.is_whole()
                 && is_divisible(spec, args)
         };
         match route_of(request, context.dispatcher) {
@@ -256,7 +267,8 @@ impl Client {
         }
         let keys = parse_eval(spec, request.argv.args).ok()?.keys;
         // Without keys it is about whatever this node has, so it waits for all ranges that are moving.
-        if keys.is_empty() && dispatcher.nodes().is_some() {
+        // At a sole primary, neither a cut nor a hand-over may come between two of its shards.
+        if keys.is_empty() && dispatcher.nodes().is_some() || dispatcher.is_whole() {
             return None;
         }
         let permit = dispatcher.process().scripts.roaming.try_begin()?;
@@ -336,6 +348,10 @@ impl Client {
         }
     }
 
+    fn sees_one_server(&self, dispatcher: &Dispatcher<'_>) -> bool {
+        dispatcher.is_whole() && !self.mode().is_cluster_aware
+    }
+
     /// Checks that the held shards serve the keys of a request or its queue.
     fn check_held(
         &mut self,
@@ -360,6 +376,7 @@ impl Client {
             return Ok(());
         }
         let guard = is_exec.then(|| self.transaction.guard_owner()).flatten();
+        let needs_all_ranges = self.sees_one_server(dispatcher);
         let mut check = |spec: &'static CommandSpec, args: &[&[u8]], allows_stale| {
             // It may write to any range. But two that have reservations must not wait for each other.
             if spec.is_write()
@@ -374,7 +391,20 @@ impl Client {
                 return Err(Event::Cluster.into());
             }
             let access = (spec.access(allows_stale), guard);
-            dispatcher.check_ownership(spec, args, access, None, context.tokens)
+            dispatcher.check_ownership(spec, args, access, None, context.tokens)?;
+            let may_use_any = || {
+                spec.is_on_data() && matches!(spec.scope, Scope::AllShards | Scope::Script)
+                    || spec.has_other_keys(args)
+            };
+            match needs_all_ranges
+                && may_use_any()
+                && !mask
+                    .iter()
+                    .all(|shard| context.tokens.shard(shard).can_serve_all(access.0))
+            {
+                true => Err(Event::Cluster.into()),
+                false => Ok(()),
+            }
         };
         if !is_exec {
             return check(spec, args, spec.is_on_data() && self.mode().reads_replicas);
@@ -419,7 +449,7 @@ impl Client {
         shards.is_plain = !mode.is_cluster_aware;
         if call.spec.merge() == Some(Merge::Cursor)
             && !mode.is_cluster_aware
-            && let Some(view) = dispatcher.view()
+            && let Some(view) = dispatcher.view().filter(|view| view.sole_owner().is_none())
         {
             shards.scan_part = scan_part(view);
         }

@@ -10,6 +10,7 @@ use fulmar_protocol::command::Argv;
 use fulmar_shard::{Access, Outcome, Purpose, UNASKED_BYTES_MAX};
 
 use super::{Client, Context, Origin, Request};
+use crate::cluster::route::keys_or_empty;
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::dispatch::{Dispatcher, PENDING_REPLIES_MAX};
 use crate::forward::forwards::{Destination, Failure, Forward, Redirection, Target};
@@ -78,7 +79,9 @@ impl Client {
         };
         let range = match request.first {
             Some((_, key)) if spec.has_one_key => Range::from_index(key.range()),
-            _ => spec.keys_in(args).next().map(Range::of),
+            _ => keys_or_empty(spec, args, context.dispatcher.is_whole())
+                .next()
+                .map(Range::of),
         };
         let may_repeat = spec.may_repeat(args);
         let mut forward = Forward::new(
@@ -90,7 +93,8 @@ impl Client {
             range,
             context.now(),
         );
-        forward.may_read_replica = mode.reads_replicas;
+        forward.database = self.state.database;
+        forward.may_read_replica = mode.reads_replicas && !self.is_read_only();
         forward.user = self.script_user().filter(|_| spec.scope == Scope::Script);
         context.dispatcher.count(spec.id, Outcome::Done);
         if let Some(nodes) = context.dispatcher.nodes_mut() {
@@ -157,6 +161,7 @@ pub(crate) fn try_again(
         now,
     );
     forward.write_id = request.write_id;
+    forward.database = request.key(b"").database();
     forward.may_read_replica = request.access == Access::ReadStale;
     forward.redirection = redirection.filter(|_| !forward.may_read_replica);
     if let Some(nodes) = dispatcher.nodes_mut() {
@@ -184,7 +189,7 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         forward.may_read_replica,
         forward.user.clone(),
     );
-    client.state.write_id = forward.write_id;
+    (client.state.write_id, client.state.database) = (forward.write_id, forward.database);
     let Destination {
         connection,
         target,

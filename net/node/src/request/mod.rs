@@ -121,7 +121,20 @@ impl Client {
         }
         if self.checks.is_restricted {
             self.admit(spec, request.argv.args, context)?;
+            if self.is_read_only() && spec.is_write() {
+                return self.attempt_read_only(request, context);
+            }
         }
+        self.attempt_admitted(request, context)
+    }
+
+    #[inline(always)]
+    fn attempt_admitted(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let spec = request.spec;
         if self.transaction.is_open() && is_queued(spec.id) {
             return self.queue(request, context);
         }

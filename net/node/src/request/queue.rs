@@ -123,7 +123,7 @@ impl Client {
         }
         if self.origin.is_resp() {
             self.restrict(context.dispatcher);
-            self.renew(context.dispatcher);
+            self.state.is_closing |= !self.renew(context.dispatcher);
         }
         outcome
     }
@@ -141,7 +141,7 @@ impl Client {
                     .tokens
                     .shard(shard)
                     .cache()
-                    .peek(&key, dispatcher.now().time)?
+                    .peek(&key.in_database(self.state.database), dispatcher.now().time)?
                     .collection()?
                     .len(),
             )

@@ -8,6 +8,7 @@ use fulmar_cluster::{Epoch, Range, RangeSet};
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 
 use super::{Client, Request};
+use crate::cluster::route::keys_or_empty;
 use crate::cluster::view::{Owner, View};
 use crate::dispatch::Dispatcher;
 
@@ -145,7 +146,9 @@ fn note(
             .for_each(|range| writes.note(range, view));
     }
     if spec.scope == Scope::Script && !dispatcher.scripts.uses_only_declared_keys(spec, args) {
-        let first = spec.keys_in(args).next().map(Range::of);
+        let first = keys_or_empty(spec, args, view.sole_owner().is_some())
+            .next()
+            .map(Range::of);
         writes.note_node(first.map_or(Owner::Own, |range| view.owner(range)), view);
     }
     for key in spec.keys_in(args) {

@@ -4,18 +4,16 @@
 
 mod commands;
 mod deferred;
+mod replication;
 mod tickets;
 
 use std::net::SocketAddr;
 
-use fulmar_cluster::replication::{
-    Control, ControlSink, Entry, Header, Replication, Verdict, decode_control, decode_entry,
-};
-use fulmar_cluster::{NodeId, ShardIndex, Time};
+use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::command::Publication;
 use fulmar_protocol::node::{Decoded, Decoder, Encoder, Frame, Goodbye, Hello, Proof, Purpose};
 use fulmar_protocol::resp::FRAME_BYTES_MAX;
-use fulmar_shard::{Transit, Writes};
+use fulmar_shard::Transit;
 
 use self::commands::ForwardedCommand;
 use self::deferred::{Deferred, State};
@@ -29,6 +27,7 @@ use crate::forward::lateness::Lateness;
 use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::ConnectionId;
 use crate::link::connection_generations::ConnectionGeneration;
+use crate::link::cuts::ArrivingCut;
 use crate::link::greeting::{AuthenticatedNode, Refusal, Welcome};
 use crate::request::{Context, RunningJob};
 use crate::wire::form::ReplyRoom;
@@ -36,10 +35,7 @@ use crate::wire::output::Output;
 
 /// The most frames handled in a turn.
 const FRAMES_PER_TURN: usize = 256;
-/// After a batch of this length, more are likely to follow.
-const BULK_BYTES: usize = 16 * 1_024;
-/// How long writes that belong to a newer topology wait for it.
-const AHEAD_MS_MAX: u64 = 2_000;
+
 /// The connection is closed if the greeting takes longer than this.
 const GREETING_MS_MAX: u64 = 5_000;
 /// The connection is closed if the other node is silent for this long. On an open link it sends a ping after
@@ -79,6 +75,7 @@ pub(crate) struct InboundNodeSession {
     /// When the next batch was sent, by the other node's clock.
     sent_ms: Option<u64>,
     lateness: Lateness,
+    cut: Option<ArrivingCut>,
     /// Since when the other node has had a newer topology than this one.
     ahead_since: Option<Time>,
     /// Stands in for each of its clients in turn.
@@ -119,6 +116,7 @@ impl InboundNodeSession {
             generation: None,
             sent_ms: None,
             lateness: Lateness::default(),
+            cut: None,
             ahead_since: None,
             blocked: Vec::new(),
             tickets: Tickets::default(),
@@ -166,6 +164,7 @@ impl InboundNodeSession {
 
     pub(crate) fn has_pending(&self) -> bool {
         self.complete.is_some()
+            || self.cut.as_ref().is_some_and(ArrivingCut::is_complete)
             || self.drain == Some(Drain::Begun)
             || !self.deferred.is_empty()
             || self.tickets.have_work()
@@ -266,7 +265,10 @@ impl InboundNodeSession {
             if self.generation.is_some() && context.dispatcher.is_slice_over() {
                 break;
             }
-            if let Some(stop) = self.run_complete(context) {
+            if let Some(stop) = self
+                .run_complete(context)
+                .or_else(|| self.admit_cut(context))
+            {
                 return Served { consumed, stop };
             }
             let decoder = self.decoder;
@@ -351,6 +353,7 @@ impl InboundNodeSession {
                 self.sent_ms = Some(ms);
                 None
             }
+            (Frame::Cut(frame), Purpose::Replicate) => self.handle_cut(frame, &proven, context),
             (Frame::Batch(batch), Purpose::Replicate) => self.handle_batch(batch, &proven, context),
             (Frame::FollowerMessages(payload), Purpose::Replicate) => {
                 self.handle_follower_messages(payload, &proven, context)
@@ -478,114 +481,6 @@ impl InboundNodeSession {
             nodes.shared().warn_refused(refusal, &who, nodes.now());
         }
     }
-
-    // --- replication ---
-
-    /// The header at the front of `input`, and the shard for which it is, whose token is then held.
-    /// Otherwise, why to stop before the frame.
-    fn open(
-        &self,
-        input: &mut &[u8],
-        proven: &AuthenticatedNode,
-        context: &mut Context<'_, '_>,
-    ) -> Result<(Header, ShardIndex), Option<Stop>> {
-        let Some((header, shard)) = header_of(input, proven, context) else {
-            return Err(self.leave(Goodbye::Protocol, context));
-        };
-        let is_taken = context.tokens.try_take(shard);
-        if !is_taken || input.len() >= BULK_BYTES {
-            context.dispatcher.prefer_replication();
-        }
-        if !is_taken {
-            return Err(Some(Stop::Again));
-        }
-        Ok((header, shard))
-    }
-
-    /// Applies writes of a primary's core to copies on this node. If this must stop before the frame, returns
-    /// why.
-    fn handle_batch(
-        &mut self,
-        mut input: &[u8],
-        proven: &AuthenticatedNode,
-        context: &mut Context<'_, '_>,
-    ) -> Option<Stop> {
-        let (header, shard) = match self.open(&mut input, proven, context) {
-            Ok(opened) => opened,
-            Err(stop) => return stop,
-        };
-        let now = context.dispatcher.now();
-        let time = now.cluster_time();
-        // The primary has had its reserve for these writes.
-        let budget = &context.dispatcher.process().budget;
-        let _claim = budget
-            .is_full()
-            .then(|| budget.claim(Writes::Storing(0), context.tokens));
-        let sent_ms = self.sent_ms;
-        let late_ms = sent_ms.map_or(0, |sent_ms| self.lateness.of(sent_ms, time));
-        let applied = context
-            .tokens
-            .shard(shard)
-            .replicate(now, |replication, store| {
-                store.late_ms = late_ms;
-                match replication.begin_batch(&header, store) {
-                    Verdict::Apply => {}
-                    Verdict::Ahead => return Some(Stop::Again),
-                    Verdict::Old | Verdict::Gap | Verdict::Sealed | Verdict::Stale => return None,
-                }
-                let mut apply = |entry: &Entry<'_>| replication.handle_entry(entry, store, time);
-                let mut outcome = Ok(());
-                while !input.is_empty() && outcome.is_ok() {
-                    outcome = decode_entry(&mut input, &mut apply);
-                }
-                replication.end_batch();
-                outcome.err().map(|_| Stop::Close)
-            });
-        context.dispatcher.note_written(shard);
-        let stop = applied.unwrap_or(Some(Stop::Close));
-        if stop != Some(Stop::Again) {
-            self.ahead_since = None;
-            return stop;
-        }
-        // It does not wait for ever for the topology: missing writes are requested again.
-        let since = *self.ahead_since.get_or_insert(time);
-        if time.ms_since(since) > AHEAD_MS_MAX {
-            return None;
-        }
-        context.dispatcher.park(context.id);
-        Some(Stop::Wait)
-    }
-
-    /// Handles messages of a follower's core for the primary's core on this node.
-    fn handle_follower_messages(
-        &self,
-        mut input: &[u8],
-        proven: &AuthenticatedNode,
-        context: &mut Context<'_, '_>,
-    ) -> Option<Stop> {
-        let (header, shard) = match self.open(&mut input, proven, context) {
-            Ok(opened) => opened,
-            Err(stop) => return stop,
-        };
-        let now = context.dispatcher.now();
-        let time = now.cluster_time();
-        let is_accepted = context
-            .tokens
-            .shard(shard)
-            .replicate(now, |replication, _| {
-                if !replication.begin_control(&header, time) {
-                    return true;
-                }
-                let mut outcome = Ok(());
-                while !input.is_empty() && outcome.is_ok() {
-                    outcome = decode_control(&mut input, &mut Follower(replication));
-                }
-                outcome.is_ok()
-            });
-        context.dispatcher.note_written(shard);
-        context.dispatcher.wakeups.has_acks = true;
-        (is_accepted != Some(true)).then_some(Stop::Close)
-    }
 }
 
 /// Whether a later start of that node is known.
@@ -593,27 +488,4 @@ fn is_old(proven: &AuthenticatedNode, context: &Context<'_, '_>) -> bool {
     let view = context.dispatcher.view();
     let member = view.and_then(|view| view.topology().member(proven.node));
     member.is_some_and(|member| member.incarnation > proven.incarnation)
-}
-
-/// The header at the front of `input`, and the shard for which it is; `None` if it is invalid, or does not
-/// match the node at the other end.
-fn header_of(
-    input: &mut &[u8],
-    proven: &AuthenticatedNode,
-    context: &Context<'_, '_>,
-) -> Option<(Header, ShardIndex)> {
-    let header = Header::decode(input).ok()?;
-    let from = (header.from.core.node, header.from.incarnation);
-    let shard = header.to.core.core;
-    let is_right =
-        from == (proven.node, proven.incarnation) && shard.index() < context.tokens.shards_count();
-    is_right.then_some((header, shard))
-}
-
-struct Follower<'a>(&'a mut Replication);
-
-impl ControlSink for Follower<'_> {
-    fn control(&mut self, control: &Control<'_>) {
-        self.0.handle_control(control);
-    }
 }

@@ -79,7 +79,7 @@ fn check_fit(summary: &Summary, config: &Config, own: Option<NodeId>) -> Result<
             "it was not written by this node of the cluster; `fulmar import` restores it"
                 .to_owned(),
         )
-    } else if count > usize::from(config.databases) {
+    } else if count > usize::from(config.databases_count()) {
         Err(format!("it needs --databases {count} or more"))
     } else {
         Ok(())

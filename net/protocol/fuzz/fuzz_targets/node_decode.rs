@@ -56,6 +56,7 @@ fn encode(frame: &Frame<'_>) -> Option<Vec<u8>> {
         Frame::Users(text) => encoder.users(text),
         Frame::Published { bytes, is_last } => encoder.published(bytes, *is_last),
         Frame::Batch(payload) => put(encoder.batch(), payload),
+        Frame::Cut(payload) => put(encoder.cut(), payload),
         Frame::FollowerMessages(payload) => put(encoder.follower_messages(), payload),
         _ => return None,
     }

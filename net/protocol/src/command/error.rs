@@ -282,6 +282,9 @@ pub enum CommandError {
     ClusterDown,
     #[error("CLUSTERDOWN The cluster is down and only accepts read commands")]
     ClusterDownReadsOnly,
+    /// A client of a replica has sent a write.
+    #[error("READONLY You can't write against a read only replica.")]
+    ReadOnly,
     /// Another node did not answer in time, or one part of the command was executed and another can't be.
     /// This is the one error after which a write may have been executed, wholly or in part.
     #[error("ERR outcome is unknown: a node that holds a key did not answer in time")]

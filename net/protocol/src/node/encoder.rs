@@ -27,7 +27,7 @@ use super::{ARGUMENTS_MAX, DATA_BYTES_MAX, KEEP_MS_MAX, PART_BYTES_MAX, varint};
 ///     may_read_replica: false,
 ///     is_local: false,
 /// };
-/// let head = ForwardHead { fence, options, copy_reads: None, write_id: None };
+/// let head = ForwardHead { fence, options, copy_reads: None, write_id: None, database: 0 };
 /// let value = [7; 40_000];
 /// let mut arguments =
 ///     [Blob::Whole(b"SET"), Blob::Whole(b"key"), Blob::InParts(value.len()), Blob::Whole(b"NX")]
@@ -164,6 +164,11 @@ impl<'o> Encoder<'o> {
     /// Writes of a core for copies, at most [`BATCH_BYTES_MAX`](super::BATCH_BYTES_MAX) bytes.
     pub fn batch(&mut self) -> PayloadEncoder<'_> {
         PayloadEncoder::new(self.out, Kind::Batch)
+    }
+
+    /// What precedes batches that are to be applied together.
+    pub fn cut(&mut self) -> PayloadEncoder<'_> {
+        PayloadEncoder::new(self.out, Kind::Cut)
     }
 
     /// Messages to a primary's core, at most [`BATCH_BYTES_MAX`](super::BATCH_BYTES_MAX) bytes.

@@ -1,6 +1,6 @@
 //! A command for another node, and its answer.
 
-use std::num::NonZeroU64;
+use std::num::{NonZeroU8, NonZeroU64};
 
 use super::blob::Blob;
 use super::items::Items;
@@ -52,7 +52,8 @@ impl ForwardOptions {
     const HAS_COPY_READS: u8 = 1 << 5;
     /// So is this: the id of a write follows.
     const HAS_WRITE_ID: u8 = 1 << 6;
-    const ALL: u8 = (1 << 5) - 1;
+    /// And this: the number of a database other than 0 follows.
+    const HAS_DATABASE: u8 = 1 << 7;
 
     const fn to_byte(self) -> u8 {
         let form = match self.form {
@@ -70,7 +71,7 @@ impl ForwardOptions {
 
     const fn from_byte(byte: u8) -> Result<Self, WireError> {
         let hops = byte >> Self::HOPS_SHIFT & Self::HOPS_MASK;
-        if byte & !Self::ALL != 0 || hops == 0 || hops > HOPS_MAX {
+        if hops == 0 || hops > HOPS_MAX {
             return Err(WireError::Malformed);
         }
         Ok(Self {
@@ -98,6 +99,8 @@ pub struct ForwardHead {
     pub copy_reads: Option<u32>,
     /// If present, the slot and the sequence number under which the receiver files a receipt.
     pub write_id: Option<(NonZeroU64, u32)>,
+    /// The client's database.
+    pub database: u8,
 }
 
 /// Arguments in one frame, in order. Only the last can be a long one.
@@ -213,13 +216,21 @@ impl ForwardHead {
             .copy_reads
             .map_or(0, |_| ForwardOptions::HAS_COPY_READS);
         let id_bit = self.write_id.map_or(0, |_| ForwardOptions::HAS_WRITE_ID);
-        out.push(self.options.to_byte() | reads_bit | id_bit);
+        let database_bit = if self.database == 0 {
+            0
+        } else {
+            ForwardOptions::HAS_DATABASE
+        };
+        out.push(self.options.to_byte() | reads_bit | id_bit | database_bit);
         if let Some(reads) = self.copy_reads {
             varint::encode(reads.into(), out);
         }
         if let Some((slot, sequence)) = self.write_id {
             out.extend_from_slice(&slot.get().to_le_bytes());
             out.extend_from_slice(&sequence.to_le_bytes());
+        }
+        if self.database != 0 {
+            out.push(self.database);
         }
         varint::encode(arguments_count as u64, out);
     }
@@ -243,11 +254,16 @@ impl ForwardHead {
                 u32::from_le_bytes(body.array()?),
             ))
         };
+        let database = match byte & ForwardOptions::HAS_DATABASE {
+            0 => 0,
+            _ => NonZeroU8::new(body.byte()?)
+                .ok_or(WireError::Malformed)?
+                .get(),
+        };
         Ok(Self {
             fence,
-            options: ForwardOptions::from_byte(
-                byte & !(ForwardOptions::HAS_COPY_READS | ForwardOptions::HAS_WRITE_ID),
-            )?,
+            options: ForwardOptions::from_byte(byte)?,
+            database,
             write_id,
             copy_reads,
         })

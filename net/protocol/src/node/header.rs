@@ -40,6 +40,7 @@ pub(super) enum Kind {
     Batch = 32,
     FollowerMessages = 33,
     Clock = 34,
+    Cut = 35,
 }
 
 impl Kind {
@@ -64,6 +65,7 @@ impl Kind {
             32 => Self::Batch,
             33 => Self::FollowerMessages,
             34 => Self::Clock,
+            35 => Self::Cut,
             _ => return None,
         })
     }

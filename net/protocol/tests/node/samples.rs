@@ -48,6 +48,7 @@ pub(crate) enum Sample {
     Status(Status),
     Published(Vec<u8>, bool),
     Batch(Vec<u8>),
+    Cut(Vec<u8>),
     FollowerMessages(Vec<u8>),
 }
 
@@ -84,6 +85,7 @@ impl Sample {
             }
             Self::Status(status) => encoder.status(status),
             Self::Batch(payload) => put(encoder.batch(), payload),
+            Self::Cut(payload) => put(encoder.cut(), payload),
             Self::FollowerMessages(payload) => put(encoder.follower_messages(), payload),
         }
         out
@@ -130,6 +132,7 @@ impl Sample {
             }) => Self::Reply(*request, *keep_ms, bytes.to_vec(), *is_last),
             Frame::Status(status) => Self::Status(*status),
             Frame::Batch(payload) => Self::Batch(payload.to_vec()),
+            Frame::Cut(payload) => Self::Cut(payload.to_vec()),
             Frame::FollowerMessages(payload) => Self::FollowerMessages(payload.to_vec()),
         }
     }
@@ -202,17 +205,21 @@ pub(crate) fn head() -> impl Strategy<Value = ForwardHead> {
     let flags = any::<[bool; 2]>();
     let copy_reads = option::of(any::<u32>());
     let write_id = option::of((1..u64::MAX, any::<u32>()));
-    (fence(), form, 1..=2u8, flags, copy_reads, write_id).prop_map(
-        |(fence, form, hops, [may_read_replica, is_local], copy_reads, write_id)| ForwardHead {
-            write_id: write_id.and_then(|(slot, sequence)| Some((slot.try_into().ok()?, sequence))),
-            fence,
-            options: ForwardOptions {
-                form,
-                hops,
-                may_read_replica,
-                is_local,
-            },
-            copy_reads,
+    (fence(), form, 1..=2u8, flags, copy_reads, write_id, 0..16u8).prop_map(
+        |(fence, form, hops, [may_read_replica, is_local], copy_reads, write_id, database)| {
+            ForwardHead {
+                database,
+                write_id: write_id
+                    .and_then(|(slot, sequence)| Some((slot.try_into().ok()?, sequence))),
+                fence,
+                options: ForwardOptions {
+                    form,
+                    hops,
+                    may_read_replica,
+                    is_local,
+                },
+                copy_reads,
+            }
         },
     )
 }
@@ -326,6 +333,7 @@ fn forwarding() -> impl Strategy<Value = Sample> {
 fn replicating() -> impl Strategy<Value = Sample> {
     prop_oneof![
         vec(any::<u8>(), 0..200).prop_map(Sample::Batch),
+        vec(any::<u8>(), 0..20).prop_map(Sample::Cut),
         vec(any::<u8>(), 0..200).prop_map(Sample::FollowerMessages),
     ]
 }
@@ -350,6 +358,7 @@ pub(crate) const HEAD: ForwardHead = ForwardHead {
     },
     copy_reads: None,
     write_id: None,
+    database: 0,
 };
 
 /// A strategy that always yields `value`.

@@ -31,6 +31,7 @@ impl Running {
         // The founder picks its I/O back end automatically, so the cluster mixes both back ends.
         let io = (!join.is_empty()).then_some(Io::Epoll);
         let cluster = ClusterConfig {
+            layout: fulmar_cluster::Layout::Spread,
             port: 0,
             announce_host: Ipv4Addr::LOCALHOST.to_string(),
             announce_port: None,

@@ -118,6 +118,7 @@ impl FakeNode {
             },
             copy_reads: None,
             write_id: None,
+            database: 0,
         }
     }
 

@@ -94,6 +94,7 @@ pub(crate) fn config(secret: &[u8], join: Vec<SocketAddr>, directory: &Path) -> 
         io: None,
         eviction: Eviction::Lru,
         cluster: Some(ClusterConfig {
+            layout: fulmar_cluster::Layout::Spread,
             port: 0,
             announce_host: "127.0.0.1".to_owned(),
             announce_port: None,

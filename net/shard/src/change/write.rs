@@ -272,7 +272,9 @@ impl Shard {
     pub(crate) fn swap_databases(&mut self, [one, two]: [Database; 2], now: Now) {
         if one != two {
             self.undo_log.give_up();
-            // There is no log to tell, since a cluster has only one database.
+            if let Some(replica) = &mut self.replica {
+                replica.log(Change::Swap([one, two]), &mut self.cache, now);
+            }
             self.cache.swap_databases_and(one, two, |cache| {
                 self.consumers
                     .emit(|| Change::Swap([one, two]), cache, now.time);
@@ -282,8 +284,10 @@ impl Shard {
 
     /// Deletes all keys of one database, or of all.
     pub(crate) fn flush(&mut self, database: Option<Database>, now: Now) {
-        // A cluster has only one database.
-        let database = database.filter(|_| self.replica.is_none());
+        if self.has_other_primary() {
+            return;
+        }
+        let database = database.filter(|_| !self.databases().is_spread);
         self.undo_log.give_up();
         self.changes_count +=
             database.map_or_else(|| self.cache.len(), |one| self.cache.database_len(one)) as u64;
@@ -309,6 +313,7 @@ impl Shard {
             self.note_missing_receipts(now);
         }
         self.depose_locks(topology, now);
+        self.drop_labels(topology);
         let roles: Vec<Role> = Range::all().map(|range| role(self, range)).collect();
         self.replicate(now, |replication, store| {
             replication.handle_topology(topology, store);

@@ -116,6 +116,11 @@ impl<'s, 'k> Entry<'s, 'k> {
         Some(item.deadline().map(|deadline| self.now.ms_left(deadline)))
     }
 
+    /// Whether its node belongs to a cluster.
+    pub fn is_clustered(&self) -> bool {
+        self.shard.replica.is_some()
+    }
+
     /// In a cluster, a text that changes with each write of its value or deadline.
     pub fn version(&mut self) -> Result<String, CommandError> {
         let Some(item) = self.shard.cache.peek(&self.key, self.now.time) else {
@@ -167,9 +172,7 @@ impl<'s, 'k> Entry<'s, 'k> {
 
     /// What has become of a write to it. Without a receipt the write is cancelled.
     pub fn settle_write(&mut self, id: WriteId) -> Fate<'_> {
-        let range = fulmar_cluster::Range::from_index(
-            self.key.in_database(fulmar_engine::Database::FIRST).range(),
-        );
+        let range = fulmar_cluster::Range::from_index(self.key.plain_range());
         range.map_or(Fate::Unknown, |range| {
             self.shard.settle_write(id, range, self.now)
         })
@@ -177,7 +180,7 @@ impl<'s, 'k> Entry<'s, 'k> {
 
     /// Its range, and the reservations of its shard.
     pub fn reservations(&mut self) -> (u16, &mut Reservations) {
-        (self.key.range(), &mut self.shard.reservations)
+        (self.key.plain_range(), &mut self.shard.reservations)
     }
 
     /// The bytes that it takes; 0 if it is missing.

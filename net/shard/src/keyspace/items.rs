@@ -99,7 +99,7 @@ impl Entry<'_, '_> {
 
     /// Changes its attributes in the course of a read. No client is told. False if that is not possible.
     pub fn annotate(&mut self, expiry: Expiry, attributes: Attributes) -> bool {
-        let range = Range::from_index(self.key.range());
+        let range = Range::from_index(self.key.plain_range());
         let is_primary =
             |one: &Replication| range.is_some_and(|range| one.role(range) == Role::Primary);
         self.shard.replication().is_none_or(is_primary)

@@ -285,7 +285,8 @@ impl<'s> Keyspace<'s> {
         Ok(Some(true))
     }
 
-    fn entry_in<'k>(&mut self, database: Database, key: &'k [u8]) -> Entry<'_, 'k> {
+    /// A key of any database.
+    pub fn entry_in<'k>(&mut self, database: Database, key: &'k [u8]) -> Entry<'_, 'k> {
         let (shard, key): (_, Key<'k>) = self.shards.locate(key);
         Entry::new(shard, key.in_database(database), self.now)
     }

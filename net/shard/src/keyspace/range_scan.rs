@@ -20,6 +20,9 @@ const MARK: u64 = 1 << (PLACE_BITS + TERM_BITS);
 pub struct RangeCursor(u64);
 
 impl RangeCursor {
+    /// The start of the first range.
+    pub const START: Self = Self(MARK);
+
     /// `None` if the number is no such cursor.
     pub fn new(number: u64) -> Option<Self> {
         (number / MARK == 1).then_some(Self(number))
@@ -60,7 +63,8 @@ impl Keyspace<'_> {
         is_wanted: &dyn Fn(&[u8], Value<'_>) -> bool,
     ) -> (Option<RangeCursor>, KeyList) {
         let (mut found, mut left_count) = (KeyList::default(), count.clamp(1, SCAN_COUNT_MAX));
-        for range in ranges.iter() {
+        let database = self.database();
+        for range in ranges.iter().filter(|&range| range >= cursor.range()) {
             let home = self.shards.homes().home(range).index();
             let shard = &*self.shards.at(home);
             let start = if range == cursor.range() {
@@ -77,7 +81,7 @@ impl Keyspace<'_> {
             let is_of_term = start == RangeCursor::at(start.place(), write.term.0);
             let place = if is_of_term { start.place() } else { 0 };
             let next = shard.cache.scan_range(
-                range.index(),
+                database.range(range.index()),
                 place,
                 left_count,
                 self.now.time,

@@ -1,5 +1,6 @@
 //! Access to whole databases. All shards must be held, unless a call says otherwise.
 
+use fulmar_cluster::RangeSet;
 use fulmar_cluster::{MEMBERS_MAX, Range, ShardIndex};
 use fulmar_engine::{Item, cursor_of_range, range_of_cursor};
 use fulmar_protocol::CommandError;
@@ -167,6 +168,20 @@ impl Keyspace<'_> {
         count: usize,
         is_wanted: &dyn Fn(&[u8], Value<'_>) -> bool,
     ) -> (u64, KeyList) {
+        let is_sole_primary = self
+            .shards
+            .at(0)
+            .replication()
+            .is_some_and(|one| one.is_sole_primary());
+        if is_sole_primary && self.shards.visible().len() == self.shards.count() {
+            let (next, found) = self.scan_ranges(
+                &RangeSet::ALL,
+                RangeCursor::new(cursor).unwrap_or(RangeCursor::START),
+                count,
+                is_wanted,
+            );
+            return (next.map_or(0, RangeCursor::number), found);
+        }
         let (part, limit) = (self.shards.scan_part(), count.clamp(1, SCAN_COUNT_MAX));
         // A script may get the cursor of a whole cluster.
         let cursor = RangeCursor::new(cursor).map_or(cursor, |_| 0);
@@ -273,7 +288,12 @@ impl Keyspace<'_> {
     /// # Errors
     /// One of them does not exist.
     pub fn swap_databases(&mut self, [one, other]: [i32; 2]) -> Result<(), CommandError> {
-        let databases = self.shards.at(0).databases();
+        // Some shards may have the next topology already.
+        let mut databases = self.shards.at(0).databases();
+        for index in 0..self.shards.count() {
+            let shard = self.shards.at(index);
+            databases.is_spread |= shard.databases().is_spread || shard.has_other_primary();
+        }
         let both = [
             databases.find_other(one, "SWAPDB")?,
             databases.find_other(other, "SWAPDB")?,

@@ -13,16 +13,20 @@ const GENERATION_MS: u64 = 300_000;
 
 #[derive(Default)]
 pub(crate) struct AbsentKeys {
-    /// By range and hash.
+    /// By [`name_of`] the key.
     young: BTreeMap<(u16, u64), u64>,
     old: BTreeMap<(u16, u64), u64>,
     began_ms: u64,
 }
 
+fn name_of(key: &Key<'_>) -> (u16, u64) {
+    (key.plain_range(), key.hash() ^ u64::from(key.database().0))
+}
+
 impl AbsentKeys {
     /// The version of a key that is missing; `fresh` if it has none yet.
     pub(crate) fn version(&mut self, key: &Key<'_>, fresh: u64) -> u64 {
-        let name = (key.range(), key.hash());
+        let name = name_of(key);
         let version = *self
             .young
             .entry(name)
@@ -39,7 +43,7 @@ impl AbsentKeys {
             .into_iter()
             .filter(|one| !one.is_empty())
         {
-            generation.remove(&(key.range(), key.hash()));
+            generation.remove(&name_of(key));
         }
     }
 

@@ -4,6 +4,7 @@
 
 use fulmar_cluster::replication::Stamp;
 use fulmar_cluster::{Epoch, Seq};
+use fulmar_engine::Database;
 use fulmar_engine::{Cache, Key};
 
 use super::set_stamp;
@@ -21,7 +22,7 @@ const BRIEF_EFFECT_BYTES: usize = 128 << 10;
 const VALUE_FACTOR: usize = 32;
 
 #[derive(Default)]
-pub(crate) struct HeldWrites(Vec<(Box<[u8]>, Held)>);
+pub(crate) struct HeldWrites(Vec<(Database, Box<[u8]>, Held)>);
 
 enum Held {
     Edited(Stamp, Vec<u8>),
@@ -37,11 +38,13 @@ impl HeldWrites {
         bytes_max: usize,
         cache: &mut Cache,
     ) {
+        let is_same =
+            |database: Database, name: &[u8]| (database, name) == (key.database(), key.bytes());
         let last = self
             .0
             .last_mut()
-            .filter(|(name, _)| **name == *key.bytes())
-            .map(|(_, held)| held);
+            .filter(|(database, name, _)| is_same(*database, name))
+            .map(|(.., held)| held);
         let held = match (last, effect) {
             (Some(Held::Other(Effect::Whole)), Effect::Edited(..) | Effect::Whole) => None,
             (Some(Held::Edited(_, all)), Effect::Edited(Some(UNLOGGED), edits))
@@ -59,11 +62,11 @@ impl HeldWrites {
             (_, Effect::Missing) => Some(Held::Other(Effect::Missing)),
         };
         if let Some(held) = held {
-            self.0.pop_if(|(name, last)| {
-                **name == *key.bytes()
+            self.0.pop_if(|(database, name, last)| {
+                is_same(*database, name)
                     && matches!((last, &held), (Held::Edited(..), Held::Other(_)))
             });
-            self.0.push((key.bytes().into(), held));
+            self.0.push((key.database(), key.bytes().into(), held));
         }
         set_stamp(cache, key, Some(UNLOGGED));
     }
@@ -82,8 +85,8 @@ impl Shard {
         let Some(replica) = &mut self.replica else {
             return;
         };
-        for (name, held) in replica.held.take().map_or_else(Vec::new, |all| all.0) {
-            let key = self.cache.key(&name);
+        for (database, name, held) in replica.held.take().map_or_else(Vec::new, |all| all.0) {
+            let key = self.cache.key(&name).in_database(database);
             let effect = match &held {
                 Held::Other(effect) => *effect,
                 Held::Edited(before, edits) => {
@@ -101,8 +104,10 @@ impl Shard {
                     let value_bytes = self.cache.footprint(&key, now.time).unwrap_or(0);
                     let pays = edits.len() <= BRIEF_EFFECT_BYTES.max(value_bytes / VALUE_FACTOR);
                     // Pieces that are on their way may have some of the edits already.
-                    let fits =
-                        before != Some(UNLOGGED) && !replica.replication.is_transferring(&name);
+                    let fits = before != Some(UNLOGGED)
+                        && !replica
+                            .replication
+                            .is_transferring(&replica.names().of(&key));
                     Effect::Edited(before.filter(|_| pays && fits), edits)
                 }
             };

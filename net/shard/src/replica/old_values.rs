@@ -24,7 +24,7 @@ pub(super) struct OldValues {
     pub(super) transaction_at: Option<LogOffset>,
     /// By a key's hash: where the last entry of such a key ends.
     logged_until: [LogOffset; PLACES_COUNT],
-    /// By the key's hash and the place of the transaction.
+    /// By the key's hash, mixed with its database's label, and by the place of the transaction.
     values: BTreeMap<(u64, LogOffset), OldValue>,
     oldest_first: VecDeque<(u64, LogOffset)>,
     heap_bytes: usize,
@@ -63,13 +63,13 @@ impl OldValues {
     #[inline(never)]
     pub(super) fn keep(
         &mut self,
-        key: &Key<'_>,
+        (key, label): (&Key<'_>, u8),
         at: LogOffset,
         replication: &Replication,
         cache: &Cache,
         now: Time,
     ) {
-        let name = (key.hash(), at);
+        let name = (key.hash() ^ u64::from(label), at);
         if self.logged_until[place_of(key)].min(at) > replication.first_unacknowledged()
             && self.heap_bytes < bytes_max(replication)
             && !self.values.contains_key(&name)
@@ -85,12 +85,17 @@ impl OldValues {
 
     /// What a key was before the first transaction behind `entry` that has changed it.
     #[inline]
-    pub(super) fn after(&self, entry: LogOffset, key: &Key<'_>) -> Option<&OldValue> {
+    pub(super) fn after(
+        &self,
+        entry: LogOffset,
+        (key, label): (&Key<'_>, u8),
+    ) -> Option<&OldValue> {
+        let wanted = key.hash() ^ u64::from(label);
         let ((hash, _), value) = self
             .values
-            .range((key.hash(), LogOffset(entry.0 + 1))..)
+            .range((wanted, LogOffset(entry.0 + 1))..)
             .next()?;
-        (*hash == key.hash() && value.key() == key.bytes()).then_some(value)
+        (*hash == wanted && value.key() == key.bytes()).then_some(value)
     }
 
     #[inline]

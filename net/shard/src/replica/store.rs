@@ -9,6 +9,7 @@ use fulmar_cluster::replication::{
 };
 use fulmar_engine::{Cache, Expiry, Item, Key, KeyHasher, Time};
 
+use super::names::{Names, WHOLE_DATABASES_COUNT};
 use super::old_values::OldValues;
 use super::pieces::{Arriving, Source};
 use super::pins::Pins;
@@ -18,6 +19,9 @@ use crate::change::effect::apply_effect;
 use crate::transfer::attributes::Encoded;
 use crate::transfer::{Assembler, ItemRecord, ValueCursor};
 use crate::{Budget, Cause, Change, Effect};
+
+/// A walk goes through a range's databases in the order of their labels. Its cursor has the label from this bit on.
+const LABEL_SHIFT: u32 = 56;
 
 /// A shard's items at one moment.
 pub struct ShardStore<'s> {
@@ -29,6 +33,7 @@ pub struct ShardStore<'s> {
     pub(super) old_values: &'s OldValues,
     pub(super) receipts: &'s mut Receipts,
     pub(super) hasher: KeyHasher,
+    pub(super) names: Names,
     pub(super) time: Time,
     /// How long the changes that are being applied were on their way: the time to live of their keys is
     /// shorter by this.
@@ -36,8 +41,48 @@ pub struct ShardStore<'s> {
 }
 
 impl ShardStore<'_> {
-    fn key<'k>(&self, range: Range, key: &'k [u8]) -> Key<'k> {
-        Key::new(key, range.index(), self.hasher.hash(key))
+    fn key<'k>(&self, range: Range, name: &'k [u8]) -> Key<'k> {
+        let (database, key) = self.names.resolve(range, name);
+        Key::new(key, database.range(range.index()), self.hasher.hash(key))
+    }
+
+    /// The first label from `first` on with items in a range, and the engine's number for these.
+    fn next_part(&self, range: Range, first: u8) -> Option<(u8, u16)> {
+        let part = |label| {
+            Some((
+                label,
+                self.names.labels.database(label)?.range(range.index()),
+            ))
+        };
+        (first..WHOLE_DATABASES_COUNT)
+            .filter_map(part)
+            .find(|&(_, number)| self.cache.range_len(number) > 0)
+    }
+
+    /// Where a walk goes on: a label, the engine's number, and the engine's cursor.
+    fn part_at(&self, range: Range, cursor: u64) -> Option<(u8, u16, u64)> {
+        let first = (cursor >> LABEL_SHIFT).to_le_bytes()[0];
+        let (label, number) = self.next_part(range, first)?;
+        Some((
+            label,
+            number,
+            if label == first {
+                cursor % (1 << LABEL_SHIFT)
+            } else {
+                0
+            },
+        ))
+    }
+
+    /// The walk's cursor, once the engine has come to `next` under a label.
+    fn cursor_at(&self, range: Range, label: u8, next: u64) -> u64 {
+        let label = match next {
+            0 => self
+                .next_part(range, label + 1)
+                .map_or(0, |(label, _)| label),
+            _ => label,
+        };
+        u64::from(label) << LABEL_SHIFT | next
     }
 
     fn deadline(&self, ttl_ms: Option<u64>) -> Option<Time> {
@@ -100,12 +145,12 @@ impl ShardStore<'_> {
         is_stored
     }
 
-    fn view(&self, item: &Item<'_>, visit: &mut dyn FnMut(ItemView<'_>)) {
+    fn view(&self, name: &[u8], item: &Item<'_>, visit: &mut dyn FnMut(ItemView<'_>)) {
         let (value, budget) = (item.value(), self.budget);
         let source = (item.collection()).map(|collection| Source { collection, budget });
         let (record, stamp) = (ItemRecord::of(item), item.stamp().map(Stamp::from_bits));
         visit(ItemView {
-            key: item.key(),
+            key: name,
             attributes: &record.encode_attributes(self.time),
             head: ItemHead {
                 elements_count: source.as_ref().map_or(0, |source| source.collection.len()),
@@ -127,7 +172,7 @@ impl Store for ShardStore<'_> {
         let Some(item) = item else {
             return false;
         };
-        self.view(&item, visit);
+        self.view(key, &item, visit);
         true
     }
 
@@ -138,7 +183,10 @@ impl Store for ShardStore<'_> {
         entry: LogOffset,
         visit: &mut dyn FnMut(ItemView<'_>),
     ) -> bool {
-        let old = self.old_values.after(entry, &self.key(range, key));
+        let key = self.key(range, key);
+        let old = self
+            .old_values
+            .after(entry, (&key, self.names.labels.of(key.database())));
         old.map(|old| old.visit(self.time, visit)).is_some()
     }
 
@@ -248,14 +296,30 @@ impl Store for ShardStore<'_> {
         count: usize,
         visit: &mut dyn FnMut(ItemView<'_>),
     ) -> u64 {
-        self.cache
-            .walk_range_any(range.index(), cursor, count, self.time, &mut |item| {
-                self.view(&item, visit);
+        self.part_at(range, cursor)
+            .map_or(0, |(label, number, cursor)| {
+                let next =
+                    self.cache
+                        .walk_range_any(number, cursor, count, self.time, &mut |item| {
+                            self.view(&self.names.with_label(label, item.key()), &item, visit);
+                        });
+                self.cursor_at(range, label, next)
             })
     }
 
-    fn drop_range(&mut self, range: Range, cursor: u64, count: usize) -> u64 {
-        let next = self.cache.drop_range(range.index(), cursor, count);
+    fn drop_range(&mut self, range: Range, label: Option<u8>, cursor: u64, count: usize) -> u64 {
+        let next = match label {
+            Some(label) => self.names.labels.database(label).map_or(0, |one| {
+                self.cache
+                    .drop_range(one.range(range.index()), cursor, count)
+            }),
+            None => self
+                .part_at(range, cursor)
+                .map_or(0, |(label, number, cursor)| {
+                    let next = self.cache.drop_range(number, cursor, count);
+                    self.cursor_at(range, label, next)
+                }),
+        };
         if next == 0 {
             self.emit(|| Change::Range(range));
         }

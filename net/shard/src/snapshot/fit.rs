@@ -13,6 +13,7 @@ use fulmar_engine::{Cache, Eviction, Key};
 use super::load::{Name, Placed, is_name_of};
 use super::record::{Kind, Record};
 use super::summary::Summary;
+use crate::Labels;
 use crate::memory::limit_of;
 use crate::{Budget, Shard, Shortage};
 
@@ -79,7 +80,7 @@ impl Shard {
         let fit = &mut self.fit;
         let (skips, lacks_room) = match &self.replica {
             Some(replica) => (
-                Range::from_index(key.range())
+                Range::from_index(key.plain_range())
                     .is_none_or(|range| !replica.replication.is_restored(range)),
                 fit.takes_only_primaries || fit.dropped_count > 0,
             ),
@@ -103,9 +104,15 @@ impl Shard {
             .replication
             .forget_restored(|one| one.index() == range);
         self.free_unfinished(|one| one == range);
-        let (before, mut cursor) = (self.cache.len(), 0);
-        while let next @ 1.. = self.cache.drop_range(range, cursor, DROPPED_PER_CALL) {
-            cursor = next;
+        let before = self.cache.len();
+        for database in Labels::databases() {
+            let mut cursor = 0;
+            while let next @ 1.. =
+                self.cache
+                    .drop_range(database.range(range), cursor, DROPPED_PER_CALL)
+            {
+                cursor = next;
+            }
         }
         self.fit.dropped_count += (before - self.cache.len()) as u64;
     }

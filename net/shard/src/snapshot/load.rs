@@ -5,6 +5,7 @@ use fulmar_engine::{Cache, Database, Expiry, Freshness, Key, Time};
 
 use super::record::{Kind, Record};
 use super::summary::{Stream, Summary};
+use crate::Labels;
 use crate::change::effect::apply_effect;
 use crate::transfer::{Assembler, ItemRecord};
 use crate::{DelayedFlush, Now, PREFETCH_KEYS_MAX, Placement, Shard};
@@ -20,7 +21,7 @@ pub struct Placed<'a> {
 impl Placed<'_> {
     /// The range of its key.
     pub fn range(&self) -> u16 {
-        self.key.in_database(Database::FIRST).range()
+        self.key.plain_range()
     }
 
     /// Whether it is a value, or a part of one, that expires.
@@ -131,7 +132,18 @@ impl Shard {
     /// Prepares an empty shard for the records of a snapshot. In a cluster it then takes only those of whole copies.
     pub fn begin_loading(&mut self, summary: &Summary) {
         if let Some(replica) = &mut self.replica {
-            for stream in &summary.streams {
+            let labels = summary
+                .streams
+                .iter()
+                .map(|stream| Labels::appended_to(&stream.copies));
+            replica.labels = labels.clone().next().unwrap_or_default();
+            // A replica may have been in the middle of a swap.
+            for (stream, _) in summary
+                .streams
+                .iter()
+                .zip(labels)
+                .filter(|&(_, labels)| labels == replica.labels)
+            {
                 replica.replication.restore_copies(&stream.copies);
             }
         }
@@ -156,7 +168,7 @@ impl Shard {
                     self.fit.dropped_count += 1;
                     // A copy may lack only what can be evicted.
                     if !self.cache.eviction().may_lose(has_deadline) {
-                        self.give_up_copy(key.range());
+                        self.give_up_copy(key.plain_range());
                     }
                 }
             }
@@ -215,7 +227,7 @@ impl Shard {
             (Kind::StringPart | Kind::CollectionPart | Kind::Edit, value) => {
                 self.staged.push(Staged {
                     key: name(),
-                    range: key.range(),
+                    range: key.plain_range(),
                     has_deadline,
                     bytes_count,
                     value,
@@ -248,11 +260,12 @@ impl Shard {
             asked_unix_ms: asked.unwrap_or(0),
             at: due.map(|unix_ms| time_of(unix_ms, now)),
         };
-        match (self.delayed_flush.take_due(now), &self.replica) {
-            (false, _) => {}
-            (true, None) => self.cache.flush_database(Database::FIRST),
+        let has_one_database = self.cache.database_len(Database::FIRST) == self.cache.len();
+        match self.delayed_flush.take_due(now) {
             // Its ranges still count as restored, so that nobody waits for keys that are flushed anyway.
-            (true, Some(_)) => self.forget_loaded(),
+            true if self.replica.is_some() && has_one_database => self.forget_loaded(),
+            true => self.cache.flush_database(Database::FIRST),
+            false => {}
         }
         self.cache.reset_stats();
         Loaded {

@@ -325,6 +325,7 @@ impl Shard {
         }
         if let Some(replication) = self.replication() {
             replication.encode_copies(&mut stream.copies);
+            self.labels().append_to(&mut stream.copies);
         }
         (block, stream)
     }

@@ -167,7 +167,9 @@ impl Shard {
         let stats = self.cache.stats();
         // The rest of the memory belongs to replicas.
         let own_share = match (self.replication(), self.cache.len()) {
-            (Some(_), all @ 1..) => self.len_as(Role::Primary, Database::FIRST) as f64 / all as f64,
+            (Some(one), all @ 1..) if !one.is_sole_primary() => {
+                self.len_as(Role::Primary, Database::FIRST) as f64 / all as f64
+            }
             _ => 1.0,
         };
         let mut evicted = Vec::new();

@@ -28,6 +28,8 @@ excuses! {
     Failover: "cluster.md", "A failover loses the writes that the replica lacks.";
     LostRange: "operations.md", "`lost` counts ranges that had no complete copy";
     IncompleteCopy: "cluster.md", "The range counts as lost in the cases 3 and 5, and when an incomplete copy is promoted.";
+    CatchingUp: "layouts.md", "A replica that catches up may have a part of a transaction";
+    InexactFailover: "layouts.md", "If it is promoted just then, it keeps that part";
     OtherSide: "operations.md", "the branch's writes are discarded when the partition heals";
     OldSnapshot: "snapshots.md", "it brings back values and locks that were deleted since";
     Evicted: "cluster.md", "Each node evicts independently";

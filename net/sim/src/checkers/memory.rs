@@ -123,7 +123,7 @@ pub(crate) fn check_returned(process: &Process) -> Result<(), String> {
     let left = held.into_iter().find(|&(_, count)| count > 0);
     left.map_or(Ok(()), |(what, count)| {
         let keys = content(process).unwrap_or_default().into_keys().take(3);
-        let keys: Vec<_> = keys.map(|key| key.escape_ascii().to_string()).collect();
+        let keys: Vec<_> = keys.map(|key| key.1.escape_ascii().to_string()).collect();
         Err(format!(
             "a node still holds {count} {what}, and the keys {keys:?}"
         ))

@@ -12,8 +12,8 @@ use crate::world::Process;
 /// A TTL is sent as a duration, so a copy's deadline is later by the time on the way. No fault lasts this long.
 const DEADLINE_GAP_MS_MAX: u64 = 30_000;
 
-/// Each key's value, and its deadline in the time of the run.
-type Content = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
+/// By database and key: the value, and its deadline in the time of the run.
+type Content = BTreeMap<(u8, Vec<u8>), (Vec<u8>, Option<u64>)>;
 
 /// Says where they still differ.
 pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> Result<(), String> {
@@ -39,7 +39,7 @@ pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> 
         }
     }
     for (node, (content, view)) in &contents {
-        for (key, (value, deadline)) in content {
+        for (name @ (database, key), (value, deadline)) in content {
             let is_close = |other: Option<u64>| match deadline.zip(other) {
                 Some((one, other)) => {
                     one.abs_diff(other) <= DEADLINE_GAP_MS_MAX || may_be_shifted(key)
@@ -50,7 +50,7 @@ pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> 
             let is_equal = |other| {
                 contents
                     .get(&other)
-                    .and_then(|(other, _)| other.get(key))
+                    .and_then(|(other, _)| other.get(name))
                     .map_or_else(
                         || may_be_missing(key),
                         |other| other.0 == *value && is_close(other.1),
@@ -58,7 +58,7 @@ pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> 
             };
             if !copies.is_held_by(*node) || !copies.nodes().all(is_equal) {
                 let shown = |(content, _): &(Content, _)| {
-                    let (value, deadline) = content.get(key)?;
+                    let (value, deadline) = content.get(name)?;
                     Some(format!(
                         "{:.300} until {deadline:?}",
                         value.escape_ascii().to_string()
@@ -66,7 +66,7 @@ pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> 
                 };
                 let all: Vec<Option<String>> = contents.values().map(shown).collect();
                 return Err(format!(
-                    "the copies of {} differ, or one is left over: {all:?}",
+                    "the copies of {} in database {database} differ, or one is left over: {all:?}",
                     key.escape_ascii()
                 ));
             }
@@ -78,24 +78,29 @@ pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> 
 /// All keys of a node, including those that have expired and are not reclaimed yet.
 pub(super) fn content(process: &Process) -> Option<Content> {
     let mut content = Content::new();
-    let mut add = |item: Item<'_>| {
+    let mut add = |database, item: Item<'_>| {
         let value = item
             .collection()
             .map_or_else(|| item.value().to_vec(), |all| describe(&all));
         let deadline = item
             .deadline()
             .map(|at| at.0.saturating_sub(process.boot_ms));
-        content.insert(item.key().to_vec(), (value, deadline));
+        content.insert((database, item.key().to_vec()), (value, deadline));
     };
     for index in process.shards() {
-        let (mut shard, mut cursor) = (process.node.take_shard(index)?, 0);
-        while let next @ 1.. =
-            shard
-                .get()
-                .cache()
-                .walk(Database::FIRST, cursor, 10_000, Time(0), &mut add)
+        let mut shard = process.node.take_shard(index)?;
+        let cache = shard.get().cache();
+        for database in
+            (0..cache.databases_count()).filter(|&number| cache.database_len(Database(number)) > 0)
         {
-            cursor = next;
+            let mut cursor = 0;
+            while let next @ 1.. =
+                cache.walk(Database(database), cursor, 10_000, Time(0), &mut |item| {
+                    add(database, item);
+                })
+            {
+                cursor = next;
+            }
         }
     }
     Some(content)

@@ -139,7 +139,11 @@ pub(crate) fn check_errors(
         (_, Some("MOVED")) => {
             traits.is_at_replica || traits.follows_map && timeline.was_elsewhere(case)
         }
-        (_, Some("CROSSSLOT")) => timeline.setup.is_cluster && has_several_slots(case),
+        (_, Some("CROSSSLOT")) => {
+            timeline.setup.is_cluster
+                && has_several_slots(case)
+                && (traits.follows_map || !timeline.setup.is_one_server())
+        }
         (_, Some("EXECABORT")) => traits.is_aborted || is_full(),
         _ => true,
     };

@@ -6,7 +6,7 @@ use std::fmt;
 use super::excuses::Excuse;
 
 /// The checkers, and how many verdicts each must give in a hundred seeds. That is about a tenth of the usual.
-const VERDICTS_MIN: [(&str, u64); 22] = [
+const VERDICTS_MIN: [(&str, u64); 23] = [
     ("batches", 1_000),
     ("counters", 500),
     ("events", 1_000),
@@ -27,6 +27,7 @@ const VERDICTS_MIN: [(&str, u64); 22] = [
     ("scan", 80),
     ("settling", 10),
     ("snapshots", 2_000),
+    ("sums", 1_000),
     ("tracking", 5_000),
     ("transactions", 1_000),
 ];

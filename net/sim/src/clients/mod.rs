@@ -25,6 +25,7 @@ mod sent;
 mod slot_map;
 mod table;
 mod transactions;
+mod transfers;
 #[cfg(test)]
 mod trial;
 mod witnesses;
@@ -97,6 +98,8 @@ pub(crate) enum Workload {
     OtherCommands,
     /// Increments of a shared key, guarded by WATCH or by its version.
     Transactions,
+    /// Moves amounts between keys of any ranges and databases, and adds them up.
+    Transfers,
     Publisher,
     Subscriber,
     /// Keeps what it has read until it is told otherwise.
@@ -207,6 +210,7 @@ impl Workload {
             Self::KeyCommands => table::key_commands(client).await,
             Self::OtherCommands => table::other_commands(client).await,
             Self::Transactions => transactions::increment(client).await,
+            Self::Transfers => transfers::move_and_add_up(client).await,
             Self::Publisher => channels::publish(client).await,
             Self::Subscriber => channels::subscribe(client).await,
             Self::Caching => caching::read_and_keep(client).await,

@@ -1,9 +1,11 @@
 //! An operator who sends what `fulmar cluster` does.
 
+use fulmar_cluster::Layout;
 use fulmar_node::Port;
 
 use super::{Client, Reply, command, spell};
 use crate::kernel::MS;
+use crate::world::REFERENCE;
 
 /// It waits at most this many rounds for the replicas.
 const ROUNDS_MAX: u32 = 50;
@@ -15,6 +17,7 @@ pub(crate) enum Order {
     Drain(usize),
     FailOver(usize),
     Adopt(usize),
+    Layout(Layout),
     CancelMoves,
     ResumeMoves,
 }
@@ -37,6 +40,20 @@ pub(super) async fn give(client: &mut Client, order: Order) -> Option<()> {
                 client.sleep(100 * MS).await;
             }
             return Some(());
+        }
+        // A sole primary must be asked itself.
+        Order::Layout(layout) => {
+            for machine in 0..REFERENCE {
+                let reply = send(
+                    client,
+                    machine,
+                    Port::Resp,
+                    &format!("CLUSTER LAYOUT {layout}"),
+                )
+                .await;
+                reply.is_none_or(|reply| !reply.is_ok()).then_some(())?;
+            }
+            return None;
         }
         // The node that is asked may be about to leave.
         Order::ResumeMoves => {

@@ -10,8 +10,7 @@ use crate::plan::pick;
 use crate::world::REFERENCE;
 
 /// They change the cluster, so the operator sends them as a plan's faults.
-const OPERATORS: &str =
-    "cluster|adopt cluster|drain cluster|failover cluster|freeze cluster|rebalance shutdown";
+const OPERATORS: &str = "cluster|adopt cluster|drain cluster|failover cluster|freeze cluster|layout cluster|rebalance shutdown";
 /// They disturb other clients, or don't have exactly one reply. Only unruly clients send them.
 const UNRULY: &str = "client|kill client|pause client|reply client|unblock cluster|delstep cluster|reserve config|set delmatch exec \
     flushall flushdb mcflush monitor multi psubscribe punsubscribe quit save script|flush script|kill ssubscribe subscribe \
@@ -19,20 +18,25 @@ const UNRULY: &str = "client|kill client|pause client|reply client|unblock clust
 
 /// Any command of the table on a connection's own keys, to a node and to the reference.
 pub(super) async fn key_commands(client: &mut Client) -> Option<()> {
-    let (specs, is_cluster) = (family(client, is_compared), client.scene.setup.is_cluster);
+    let (specs, is_one_server) = (
+        family(client, is_compared),
+        client.scene.setup.is_one_server(),
+    );
     let mut connection = client.connect(Port::Resp)?;
     let mut twin = client.connect_to(REFERENCE, Port::Resp)?;
     let hello = command!["HELLO", pick(&mut client.rng, &["2", "3"])];
     connection.call(hello.clone()).await?;
     twin.call(hello).await?;
     let (since, name) = (client.now(), client.fresh_name("table"));
-    // Keys of one group are on one node.
-    let groups = [0, 1, 2].map(|tag| ["a", "b", "c"].map(|key| format!("{{{name}.{tag}}}{key}")));
+    // In a spread cluster, the keys of one group are on one node.
+    let (open, close) = if is_one_server { ("", "") } else { ("{", "}") };
+    let groups =
+        [0, 1, 2].map(|tag| ["a", "b", "c"].map(|key| format!("{open}{name}.{tag}{close}{key}")));
     while client.pause().await {
         let count = pick(&mut client.rng, &[1, 1, 4, 12]);
         let steps = (0..count).map(|_| key_step(client, &specs, &groups));
         let commands: Vec<Command> = steps
-            .filter(|step| !is_cluster || !step.iter().any(needs_one_server))
+            .filter(|step| is_one_server || !step.iter().any(needs_one_server))
             .flatten()
             .collect();
         let replies = connection.pipeline(&commands).await?;
@@ -128,7 +132,7 @@ fn is_compared(spec: &CommandSpec) -> bool {
     spec.scope == Scope::Keys && !matches!(spec.group, Group::Stream | Group::Cluster) && !differs
 }
 
-/// A cluster has one database, and refuses SORT with a pattern that may name keys of other nodes.
+/// A spread cluster has one database, and refuses SORT with a pattern that may name keys of other nodes.
 fn needs_one_server(command: &Command) -> bool {
     let has = |is_so: fn(&[u8]) -> bool| command.iter().any(|word| is_so(word));
     has(|word| matches!(word, b"move" | b"DB" | b"SELECT"))

@@ -1,6 +1,7 @@
 //! What goes wrong in a run, and what operators do.
 
 use fastrand::Rng;
+use fulmar_cluster::Layout;
 use fulmar_node::Minority;
 
 use super::{Setup, pick};
@@ -55,6 +56,8 @@ pub(crate) enum FaultKind {
     },
     /// An operator cancels the moves of ranges, and resumes them afterwards.
     PauseMoves,
+    /// An operator changes the layout.
+    Layout(Layout),
     /// All nodes but this one are lost for good. Afterwards an operator makes its branch a cluster.
     Adopt {
         node: usize,
@@ -164,6 +167,15 @@ pub(super) fn choose(setup: &Setup, rng: &mut Rng) -> Vec<Fault> {
             }
         }
     }
+    let ends_all = |one: &Fault| {
+        matches!(
+            one.kind,
+            FaultKind::StopAll { .. } | FaultKind::Adopt { .. }
+        )
+    };
+    if setup.changes_layout && !chooser.faults.iter().any(ends_all) {
+        chooser.add_layouts(setup.layout);
+    }
     chooser.faults.sort_by_key(|fault| fault.at_ms);
     chooser.faults
 }
@@ -212,6 +224,26 @@ impl Chooser<'_> {
             0 | 1 => self.add(at_ms, FaultKind::FailOver { node }),
             2 => self.add(at_ms, FaultKind::PauseMoves),
             _ => {}
+        }
+    }
+
+    /// To the other layout, and perhaps back before that is reached.
+    fn add_layouts(&mut self, first: Layout) {
+        let (other, mut at_ms) = (
+            if first == Layout::Whole {
+                Layout::Spread
+            } else {
+                Layout::Whole
+            },
+            0,
+        );
+        for layout in [other, first].into_iter().take(self.rng.usize(1..=2)) {
+            at_ms += self.rng.u64(200..4_000);
+            self.faults.push(Fault {
+                at_ms,
+                for_ms: 3_000,
+                kind: FaultKind::Layout(layout),
+            });
         }
     }
 

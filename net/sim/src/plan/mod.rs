@@ -6,6 +6,7 @@ mod shrink;
 use std::fmt;
 
 use fastrand::Rng;
+use fulmar_cluster::Layout;
 use fulmar_engine::Eviction;
 use fulmar_node::{Dispatch, Minority};
 use fulmar_shard::Bug;
@@ -15,7 +16,8 @@ pub use self::shrink::shrink;
 use crate::clients::Workload;
 
 /// All bugs that can be put back. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
-pub const BUGS: [(Bug, &str); 27] = [
+pub const BUGS: [(Bug, &str); 28] = [
+    (Bug::WritesIntoOpenCut, "Transfers"),
     (Bug::WaitsForQuorumForEver, ""),
     (Bug::WaitsAddUp, ""),
     (Bug::ForwardsClusterWrites, "KeysByMap"),
@@ -73,6 +75,9 @@ pub(crate) struct Setup {
     /// They find each other by one name, and not by a seed's address.
     pub(crate) has_name: bool,
     pub(crate) replicas: u8,
+    pub(crate) layout: Layout,
+    /// An operator changes that in the run.
+    pub(crate) changes_layout: bool,
     pub(crate) minority: Minority,
     pub(crate) dispatch: Dispatch,
     pub(crate) eviction: Eviction,
@@ -150,6 +155,8 @@ impl Plan {
                 cores: vec![2; 3],
                 is_cluster: true,
                 replicas: 1,
+                layout: Layout::Spread,
+                changes_layout: false,
                 is_memory_full: false,
                 is_upgraded: false,
                 is_unruly: false,
@@ -177,6 +184,13 @@ impl Setup {
             cores: (0..nodes_count).map(|_| rng.u16(1..=cores_max)).collect(),
             is_cluster,
             has_name: rng.bool(),
+            layout: if is_cluster && kind != 3 && rng.u8(..3) == 0 {
+                Layout::Whole
+            } else {
+                Layout::Spread
+            },
+            // With full memory the keys would not fit one node.
+            changes_layout: is_cluster && kind > 4 && rng.u8(..8) == 0,
             replicas: pick(rng, &[0, 1, 1, 1, 1, 1, 2, 2]),
             minority: pick(rng, &[Minority::Serve, Minority::Refuse]),
             dispatch: pick(
@@ -200,6 +214,11 @@ impl Setup {
             snapshot_ms: rng.bool().then(|| pick(rng, &[0, 1, 500])),
             loads_after_crash: false,
         }
+    }
+
+    /// Whether clients can use it like a single server throughout.
+    pub(crate) fn is_one_server(&self) -> bool {
+        !self.is_cluster || self.layout == Layout::Whole && !self.changes_layout
     }
 
     /// Whether a crash leaves the keys without a TTL as they were in the last snapshot.
@@ -242,6 +261,9 @@ fn choose_clients(setup: &Setup, faults: &[Fault], rng: &mut Rng) -> Vec<Client>
     workloads.extend(
         (rng.u8(..10) == 0 || setup.restores_protected_keys()).then_some(Workload::SlidingTtl),
     );
+    if setup.is_cluster && setup.is_one_server() && !setup.is_memory_full {
+        workloads.extend([Workload::Transfers; 3]);
+    }
     workloads.extend(setup.has_key_events.then_some(Workload::KeyEvents));
     workloads.extend(setup.is_memory_full.then_some(Workload::Filler));
     workloads.retain(|workload| !setup.is_upgraded || workload.works_at_first_level());

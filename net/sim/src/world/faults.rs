@@ -92,6 +92,7 @@ impl World<'_> {
                 .for_each(|other| self.kill(other, false)),
             (FaultKind::Adopt { node }, false) => self.order(Order::Adopt(node)),
             (FaultKind::FailOver { node }, true) => self.order(Order::FailOver(node)),
+            (FaultKind::Layout(layout), true) => self.order(Order::Layout(layout)),
             (FaultKind::PauseMoves, true) => self.order(Order::CancelMoves),
             (FaultKind::PauseMoves, false) => self.order(Order::ResumeMoves),
             _ => self.change_machines(kind, begins),

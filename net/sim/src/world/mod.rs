@@ -277,6 +277,11 @@ impl World<'_> {
                 .is_some_and(|seen| Arc::ptr_eq(seen, &view))
         {
             self.scene.judge("members", |checkers, _| {
+                checkers.timeline.note_inexact_failovers(
+                    &view,
+                    process.node.inexact_failovers(),
+                    now,
+                );
                 checkers.timeline.note_view(machine, &view, now)
             });
             process.view = Some(view);

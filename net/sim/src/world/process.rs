@@ -295,6 +295,7 @@ fn cluster_config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Cluste
         },
         bootstrap_expect: (setup.has_name && is_founder).then_some(founders),
         replicas: setup.replicas,
+        layout: setup.layout,
         zone: Zone::default(),
         weight: 1,
         directory: "node".into(),

@@ -109,6 +109,11 @@ impl RangeCopy {
         (self.seq, self.head, self.rewound_to) = (start, start, None);
     }
 
+    /// Makes a primary begin anew with the next topology, like an incomplete copy that is promoted.
+    pub(in crate::replication) fn forget_history(&mut self) {
+        (self.history, self.completeness) = (History::default(), Completeness::Incomplete);
+    }
+
     /// Follows the primary of `assignment` from now on. False if nothing that it holds can be used for that.
     pub(in crate::replication) fn follow(
         &mut self,

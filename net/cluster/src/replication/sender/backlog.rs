@@ -3,7 +3,9 @@
 use super::FollowerSender;
 use super::followed::{Followed, Stage};
 use crate::replication::copies::Copies;
+use crate::replication::limits::WINDOW_BATCHES_MAX;
 use crate::replication::log::{Log, LogOffset};
+use crate::replication::{Flow, Limits};
 use crate::{Range, RangeSet, Time};
 
 /// Late transfers in up to this many ranges hold up only these ranges, since other writes overtake them.
@@ -23,6 +25,37 @@ impl FollowerSender {
     pub(in crate::replication) fn silent_ms(&self, now: Time) -> Option<u64> {
         let since = self.in_flight.front().map_or(now, |_| self.progress);
         (self.followed.iter().any(Followed::is_promotable)).then(|| now.ms_since(since))
+    }
+
+    pub(super) fn is_window_full(&self, limits: &Limits) -> bool {
+        self.in_flight.len() >= WINDOW_BATCHES_MAX
+            || self.in_flight_bytes >= limits.window_bytes_max
+    }
+
+    pub(in crate::replication) fn add_to(&self, flow: &mut Flow, log: &Log, limits: &Limits) {
+        let has_requests = !self.fetches.is_empty() || !self.missing.is_empty() || self.wants_sync;
+        flow.has_unread_log |= self.cursor < log.head();
+        flow.has_news |= flow.has_unread_log
+            || has_requests
+            || self.needs_attention
+            || self.has_reached
+            || !self.transfers.is_empty();
+        flow.is_congested |= self.is_window_full(limits);
+        let since = self.in_flight.front().map(|_| self.progress);
+        flow.silent_since = flow.silent_since.into_iter().chain(since).min();
+        flow.entry_bytes = flow.entry_bytes.max(self.entry_bytes_mean());
+    }
+
+    pub(in crate::replication) fn has_sent_all(&mut self, log: &Log) -> bool {
+        self.follows_all = self.follows_all
+            || self
+                .followed
+                .iter()
+                .all(|one| one.stage == Stage::Following);
+        self.follows_all
+            && !self.needs_attention
+            && self.cursor == log.head()
+            && self.transfers.is_empty()
     }
 
     /// The first entry of the log that is not sent, or whose long value is not.

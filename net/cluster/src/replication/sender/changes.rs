@@ -5,6 +5,7 @@ use super::batch::{Batch, SendContext};
 use super::item::Sent;
 use super::transfers::Origin;
 use crate::Term;
+use crate::replication::limits::FLUSH_COST_BYTES;
 use crate::replication::limits::{BATCH_OVERRUN_FACTOR, BATCH_SCAN_MAX, PART_BYTES_MAX};
 use crate::replication::{Effect, EntryKind, Lane, LogEntry, LogKind, LogOffset, Stamp, Tail};
 
@@ -27,6 +28,8 @@ impl FollowerSender {
                 self.cursor = next;
                 continue;
             }
+            // The entry may end a transfer that holds back a position.
+            self.has_reached |= !self.transfers.is_empty();
             let copy = context.copies.at(place);
             if let Some(key) = entry.kind.key().filter(|_| self.cursor < copy.rewound_at) {
                 entry.kind = LogKind::Changed(key);
@@ -41,7 +44,7 @@ impl FollowerSender {
                 }
                 if self.cursor >= copy.start_offset() {
                     self.followed[position].note_sent(entry.seq, self.cursor);
-                    self.has_reached = true;
+                    self.advanced.insert(entry.range);
                 }
                 if self.transfers.is_full() && self.transfers.held_at(entry.range).is_some() {
                     self.resync(entry.range, context.copies);
@@ -67,12 +70,17 @@ impl FollowerSender {
         let (key, effect, deadline) = match entry.kind {
             LogKind::Changed(key) | LogKind::Deleted(key) => (key, None, None),
             LogKind::Edited(key, effect, deadline) => (key, Some(effect), deadline),
-            LogKind::Flushed => {
+            LogKind::Flushed(label) => {
                 (self.transfers)
                     .restart_all(|other, progress| other == range && at >= progress.seen);
                 if is_wanted {
                     let seq = context.copies.get(range).expect("it is at home here").seq;
-                    batch.push_marker(range, term, seq, EntryKind::Flush);
+                    let cost = if context.is_for_cut {
+                        FLUSH_COST_BYTES
+                    } else {
+                        0
+                    };
+                    batch.push(range, term, seq, EntryKind::Flush { label }, cost);
                     batch.keys.clear();
                 }
                 return true;

@@ -32,6 +32,7 @@ use std::collections::VecDeque;
 use super::copies::Copies;
 use super::limits::{ACKS_CHECKED_MS, OFFER_RETRY_MS, OFFERS_CHECKED_MS, STALL_MS};
 use super::{Address, Log, LogOffset, RemoteCore};
+use crate::RangeSet;
 use crate::{Epoch, Range, Term, Time};
 
 pub(super) use batch::SendContext;
@@ -80,10 +81,14 @@ pub(super) struct FollowerSender {
     touches_end: Option<LogOffset>,
     /// Whether there is something to tell about a followed range.
     needs_attention: bool,
+    /// Any range may have a new position to tell; or only these.
     has_reached: bool,
+    advanced: RangeSet,
     /// Whether a followed range may be waiting for a full sync to begin or to go on.
     wants_sync: bool,
     is_catching_up: bool,
+    /// All ranges are known to be in the stage `Following`, which spares each cut a pass over them.
+    follows_all: bool,
     /// All writes before this were acknowledged.
     covered: Time,
     /// When unanswered offers were last looked for.
@@ -151,8 +156,10 @@ impl FollowerSender {
             touches_end: None,
             needs_attention: false,
             has_reached: false,
+            advanced: RangeSet::EMPTY,
             wants_sync: false,
             is_catching_up: false,
+            follows_all: false,
             covered: Time(0),
             offers_checked: Time(0),
             acks_checked: (Time(0), Epoch(0)),

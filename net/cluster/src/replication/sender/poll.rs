@@ -22,15 +22,14 @@ impl FollowerSender {
         keys: &mut KeySet,
         sink: &mut dyn EntrySink,
     ) -> Option<u64> {
-        let is_blocked = self.in_flight.len() >= WINDOW_BATCHES_MAX
-            || self.in_flight_bytes >= context.limits.window_bytes_max;
-        if !self.is_connected || is_blocked {
+        if !self.is_connected || !context.is_for_cut && self.is_window_full(context.limits) {
             return None;
         }
         keys.clear();
         let mut batch = Batch::new(sink, keys);
         self.restart_behind_log(context);
         let (first_read, first_unsent) = (self.cursor, self.first_unsent(context.copies));
+        self.follows_all &= !self.needs_attention && !self.wants_sync;
         self.send_pending(context, &mut batch);
         let may_send_values = self.send_receipts(context, &mut batch);
         if may_send_values {
@@ -51,6 +50,7 @@ impl FollowerSender {
         // The other half of the window stays free for new writes.
         let part_bytes = self.in_flight.iter().map(|batch| batch.part_bytes);
         let has_room = self.transfers.is_empty()
+            || context.is_for_cut
             || part_bytes.sum::<usize>() < context.limits.window_bytes_max / 2;
         let bytes_before = batch.bytes;
         if may_send_values
@@ -210,16 +210,20 @@ impl FollowerSender {
         permit: &mut SyncPermit,
         batch: &mut Batch<'_>,
     ) {
-        if !std::mem::take(&mut self.has_reached) {
+        if std::mem::take(&mut self.has_reached) {
+            self.advanced = self.followed.iter().map(|one| one.range).collect();
+        }
+        if self.advanced.is_empty() {
             return;
         }
-        for followed in &mut self.followed {
+        for range in std::mem::take(&mut self.advanced).iter() {
+            let place = context.copies.place(range).expect("it is at home here");
+            let followed = &mut self.followed[usize::from(self.positions[place])];
             let is_told = followed.reached == followed.sent && !followed.repeats_reached;
             if is_told || !followed.is_served() || followed.is_catching_up {
                 continue;
             }
-            let (range, term) = (followed.range, followed.term);
-            let held = self.transfers.held_at(range);
+            let (term, held) = (followed.term, self.transfers.held_at(range));
             let seq = held.map_or(followed.sent, |held| held.min(followed.sent));
             if std::mem::take(&mut followed.repeats_reached) || seq > followed.reached {
                 followed.reached = followed.reached.max(seq);

@@ -43,8 +43,12 @@ impl ApplyContext<'_> {
 
 impl Source {
     /// A batch begins.
-    pub(in crate::replication) fn begin(&mut self) {
-        self.droppable = FLUSH_ITEMS_PER_BATCH;
+    pub(in crate::replication) fn begin(&mut self, is_of_cut: bool) {
+        self.droppable = if is_of_cut {
+            usize::MAX
+        } else {
+            FLUSH_ITEMS_PER_BATCH
+        };
     }
 
     /// Applies an entry of the batch.
@@ -113,7 +117,7 @@ impl Source {
                 }
                 true
             }
-            EntryKind::Flush => return self.flush(entry, context),
+            EntryKind::Flush { label } => return self.flush(entry, label, context),
             EntryKind::Receipt(receipt) => {
                 let receipts = context.store.receipts_mut().into_iter();
                 return receipts
@@ -298,7 +302,7 @@ impl Source {
     }
 
     /// Drops a small range at once. A larger one is dropped in steps and then filled again.
-    fn flush(&mut self, entry: &Entry<'_>, context: &mut ApplyContext<'_>) {
+    fn flush(&mut self, entry: &Entry<'_>, label: Option<u8>, context: &mut ApplyContext<'_>) {
         let range = entry.range;
         if !context
             .copies
@@ -309,10 +313,12 @@ impl Source {
         }
         let mut cursor = 0;
         while self.droppable > 0 {
-            cursor = context.store.drop_range(range, cursor, DROP_ITEMS_PER_STEP);
+            cursor = context
+                .store
+                .drop_range(range, label, cursor, DROP_ITEMS_PER_STEP);
             self.droppable = self.droppable.saturating_sub(DROP_ITEMS_PER_STEP);
             if cursor == 0 {
-                context.note_change(range, entry.seq, LogKind::Flushed);
+                context.note_change(range, entry.seq, LogKind::Flushed(label));
                 return;
             }
         }

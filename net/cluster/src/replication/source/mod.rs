@@ -174,8 +174,12 @@ impl Source {
     /// requested: the primary may not have noticed, since it sends over another connection.
     pub(super) fn close(&mut self, store: &mut dyn Store) {
         self.is_open = false;
-        self.is_reset_due = self.session > 0;
+        self.request_session();
         self.abort_stages(|_| true, store);
+    }
+
+    pub(super) fn request_session(&mut self) {
+        self.is_reset_due = self.session > 0;
     }
 
     /// Frees the unfinished long values of the ranges that `is_over` selects.

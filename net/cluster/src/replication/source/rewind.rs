@@ -55,7 +55,7 @@ impl Source {
                 let copy = copies.get_mut(entry.range).expect("it was found");
                 match entry.kind {
                     // The log doesn't tell which keys the flush removed, so the copy has to be filled again.
-                    LogKind::Flushed => copies.begin_emptying(entry.range),
+                    LogKind::Flushed(_) => copies.begin_emptying(entry.range),
                     LogKind::Changed(key) | LogKind::Deleted(key) | LogKind::Edited(key, ..) => {
                         if keys.insert(log, pass.cursor, entry.range, key) {
                             let (range, term) = (entry.range, copy.term);

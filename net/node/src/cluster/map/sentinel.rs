@@ -33,31 +33,45 @@ pub(crate) struct Instance {
     pub(crate) member: Option<(NodeId, Incarnation)>,
     pub(crate) id: String,
     pub(crate) is_own: bool,
+    /// Its replica port has all keys. That port has no TLS.
+    pub(crate) is_replica: bool,
+    /// Only a sole primary is named while it does not answer.
+    pub(crate) is_down: bool,
 }
 
 impl Instance {
-    /// The live members, by seniority.
-    pub(crate) fn all_in(
-        view: &ClusterView,
-        down: &[NodeId],
-        is_encrypted: bool,
-    ) -> impl Iterator<Item = Self> {
-        let is_live = |(member, one): &(&Member, &MemberView)| {
-            one.is_heard() && !one.host().is_empty() && !down.contains(&member.id)
-        };
-        let members = view.topology().members().iter().zip(view.members());
-        members.filter(is_live).map(move |(member, one)| {
-            let ports = one.ports();
-            Self {
-                host: one.host().to_owned(),
-                port: (ports.tls.filter(|_| is_encrypted).or(ports.replaced_resp))
-                    .unwrap_or(ports.resp),
-                replica_port: ports.replica,
-                member: Some((member.id, member.incarnation)),
-                id: format!("{}{}{:08}", view.topology().cluster(), member.id, 0),
-                is_own: member.id == view.own(),
-            }
-        })
+    /// The live members, the master first: the sole primary, or else the most senior.
+    pub(crate) fn all_in(view: &ClusterView, down: &[NodeId], is_encrypted: bool) -> Vec<Self> {
+        let (topology, primary) = (view.topology(), view.topology().sole_primary());
+        let replicas = Vec::from_iter(
+            topology
+                .whole_replicas()
+                .filter(|_| primary.is_some() && !is_encrypted),
+        );
+        let is_down =
+            |member: &Member, one: &MemberView| !one.is_heard() || down.contains(&member.id);
+        let mut members = Vec::from_iter(topology.members().iter().zip(view.members()));
+        members.retain(|(member, one)| {
+            !one.host().is_empty() && (primary == Some(member.id) || !is_down(member, one))
+        });
+        members.sort_by_key(|(member, _)| primary != Some(member.id));
+        members
+            .into_iter()
+            .map(|(member, one)| {
+                let ports = one.ports();
+                Self {
+                    host: one.host().to_owned(),
+                    port: (ports.tls.filter(|_| is_encrypted).or(ports.replaced_resp))
+                        .unwrap_or(ports.resp),
+                    replica_port: ports.replica,
+                    member: Some((member.id, member.incarnation)),
+                    id: format!("{}{}{:08}", view.topology().cluster(), member.id, 0),
+                    is_own: member.id == view.own(),
+                    is_replica: replicas.contains(&member.id),
+                    is_down: is_down(member, one),
+                }
+            })
+            .collect()
     }
 
     pub(crate) fn describe(

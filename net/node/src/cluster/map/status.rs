@@ -26,6 +26,8 @@ pub(crate) struct Progress {
     pub waiting_for: Option<String>,
     /// Writes that its copies knew they lacked when they were promoted.
     pub writes_behind: u64,
+    /// How often it took over from a sole primary while it was catching up.
+    pub inexact_failovers: u64,
     /// How far each follower of this node is behind.
     pub lags: Vec<NodeLag>,
     /// Nodes that are reached through another one, and through which.
@@ -64,12 +66,16 @@ struct Status<'v> {
     branch_founder: Option<String>,
     draining: bool,
     failing_over: bool,
+    layout: &'static str,
+    /// The primary of all keys, once the layout `whole` is reached.
+    sole_primary: Option<String>,
     replicas_wanted: u8,
     members: Vec<MemberStatus<'v>>,
     moves: MovesStatus,
     shortage: ShortageStatus,
     lost_ranges: u64,
     writes_behind: u64,
+    inexact_failovers: u64,
     elections: u64,
     divergences: u64,
     aborted_hand_overs: u64,
@@ -182,8 +188,9 @@ impl ClusterView {
                 let copies = self.topology.copies(range);
                 work.to_hand_over += usize::from(copies.primary != wanted.primary);
                 for node in wanted.nodes() {
-                    let is_whole = copies.primary == node || copies.replicas.contains(&node);
-                    if !is_whole && let Some(rank) = self.topology.rank(node) {
+                    if !copies.is_complete_at(node)
+                        && let Some(rank) = self.topology.rank(node)
+                    {
                         work.to_fill[rank] += 1;
                     }
                 }
@@ -218,6 +225,8 @@ impl ClusterView {
                 .map(|branch| branch.founder.to_string()),
             draining: progress.is_draining,
             failing_over: progress.is_failing_over,
+            layout: self.topology.layout().name(),
+            sole_primary: self.topology.sole_primary().map(|node| node.to_string()),
             replicas_wanted: self.topology.replicas_wanted(),
             members: members
                 .map(|(rank, (member, view))| self.member_status(rank, member, view))
@@ -235,6 +244,7 @@ impl ClusterView {
             },
             lost_ranges: counters.lost_ranges,
             writes_behind: progress.writes_behind,
+            inexact_failovers: progress.inexact_failovers,
             elections: counters.elections,
             divergences: counters.divergences,
             aborted_hand_overs: counters.aborted_hand_overs,

@@ -18,6 +18,7 @@ use fulmar_shard::{Bug, Now, ShardMask, ShardSet, Single, ValueSink};
 use super::long_call::{self, LongCall};
 use super::memory::ScriptMemory;
 use crate::client::state::refusal;
+use crate::cluster::map::endpoint::Endpoint;
 use crate::cluster::view::Owner;
 use crate::dispatch::fiber::Fiber;
 use crate::dispatch::held_shards::{HeldShards, serves};
@@ -167,6 +168,9 @@ impl Caller<'_, '_, '_> {
         if spec.flags.contains(Flags::NO_SCRIPT) {
             return refuse("ERR This Redis command is not allowed from script");
         }
+        if spec.is_write() && self.shards.is_plain && self.shards.endpoint == Endpoint::Replica {
+            return Err(CommandError::ReadOnly.into());
+        }
         if (spec.is_write() || spec.is_publish()) && !may_write {
             return refuse("ERR Write commands are not allowed from read-only scripts.");
         }
@@ -231,11 +235,9 @@ impl Caller<'_, '_, '_> {
                 reply.ok();
                 Ok(())
             }
-            ConnectionCommand::PubSub(command) => Ok((self.shards.publisher).answer(
-                &command,
-                crate::cluster::map::endpoint::Endpoint::Primary,
-                reply,
-            )?),
+            ConnectionCommand::PubSub(command) => {
+                Ok((self.shards.publisher).answer(&command, Endpoint::Primary, reply)?)
+            }
             ConnectionCommand::Info { sections } => {
                 let tokens = &mut *self.shards.tokens;
                 for shard in tokens.held().collect::<Vec<_>>() {
@@ -261,7 +263,7 @@ impl Caller<'_, '_, '_> {
         reply: &mut dyn ValueSink,
     ) -> bool {
         let (placement, access) = (self.shards.placement, spec.access(self.shards.allows_stale));
-        let first = only.map(|(shard, key)| (shard, key.range()));
+        let first = only.map(|(shard, key)| (shard, key.plain_range()));
         if !serves(
             self.shards.tokens,
             &placement,
@@ -328,7 +330,9 @@ impl Caller<'_, '_, '_> {
         let cluster = self.shards.publisher.process.cluster.as_ref();
         let (Some(pattern), Some(view)) = (
             listed_pattern(spec, args),
-            cluster.and_then(|one| one.views.current()),
+            cluster
+                .filter(|one| !one.is_whole())
+                .and_then(|one| one.views.current()),
         ) else {
             return false;
         };

@@ -13,6 +13,7 @@ use fulmar_protocol::resp::{RespVersion, Token, next_token};
 use fulmar_shard::Bug;
 
 use super::{Destination, Failure, Forward, Forwards, Reply, RequestId, Target};
+use crate::cluster::route::keys_or_empty;
 use crate::forward::node_request::NodeRequest;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::host::ConnectionId;
@@ -86,18 +87,25 @@ impl Forward {
     fn keys(&self, is_meant: fn(&CommandSpec) -> bool) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
         self.for_each_command(|spec, args| {
-            keys.extend(spec.keys_in(args).filter(|_| is_meant(spec)).map(Vec::from));
+            keys.extend(
+                keys_or_empty(spec, args, self.is_for_sole_primary)
+                    .filter(|_| is_meant(spec))
+                    .map(Vec::from),
+            );
         });
         keys.sort_unstable();
         keys
     }
 
-    /// Whether it can be found out that it has had no effect. A write without keys leaves no receipt.
+    /// Whether it can be found out that it has had no effect. In a spread cluster, a write without keys leaves no receipt.
     pub(super) fn can_be_settled(&self) -> bool {
         let (mut writes, mut has_keys) = (false, false);
         self.for_each_command(|spec, args| {
             writes |= spec.is_write();
-            has_keys |= spec.is_write() && spec.keys_in(args).next().is_some();
+            has_keys |= spec.is_write()
+                && keys_or_empty(spec, args, self.is_for_sole_primary)
+                    .next()
+                    .is_some();
         });
         self.write_id.is_some() && (has_keys || !writes)
     }

@@ -23,6 +23,7 @@ use fulmar_protocol::command::Argv;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::node::BLOCKED;
 use fulmar_protocol::resp::{Token, next_token};
+use fulmar_shard::Database;
 use fulmar_shard::{Outcome, Waiter};
 use smallvec::SmallVec;
 
@@ -149,7 +150,7 @@ impl Client {
 }
 
 #[cold]
-fn may_exist(key: &[u8], context: &mut Context<'_, '_>) -> bool {
+fn may_exist(key: &[u8], database: Database, context: &mut Context<'_, '_>) -> bool {
     let ((shard, key), now) = (
         context.dispatcher.placement().place(key),
         context.dispatcher.now(),
@@ -159,7 +160,7 @@ fn may_exist(key: &[u8], context: &mut Context<'_, '_>) -> bool {
             .tokens
             .shard(shard)
             .cache()
-            .peek(&key, now.time)
+            .peek(&key.in_database(database), now.time)
             .is_some()
 }
 
@@ -303,7 +304,9 @@ impl Blocked {
                 Err(Halt::Wait(Event::Replicas)) => {
                     let (args, keys) = (self.args.args(), &self.runs[index].keys);
                     self.is_held_back = self.due_runs().count() > 1
-                        || keys.iter().any(|&at| may_exist(args[at], context));
+                        || keys
+                            .iter()
+                            .any(|&at| may_exist(args[at], client.state.database, context));
                     self.begin_waiting(client, context);
                     return Err(Event::Replicas.into());
                 }
@@ -401,6 +404,7 @@ impl Blocked {
         context
             .dispatcher
             .send_part(context.id, part, command, |forward| {
+                forward.database = client.state.database;
                 if !self.has_waited {
                     forward.due_by(deadline);
                 }

@@ -284,7 +284,9 @@ impl Deletion {
             };
             context
                 .dispatcher
-                .send_part(context.id, part, command, |_| {});
+                .send_part(context.id, part, command, |forward| {
+                    forward.database = client.state.database;
+                });
             lane.part = Some(part);
             return Ok(());
         }

@@ -8,14 +8,17 @@ use fulmar_commands::server::ScriptCommand;
 use fulmar_commands::table::{CommandId, Keys, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
+use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::resp::Encoder;
 use fulmar_shard::{Bug, Outcome};
+use fulmar_shard::{Database, Databases};
 
 use super::watching::{Guards, Sequel};
 use crate::cluster::route::ClusterRoute;
 use crate::dispatch::fanout::Subcommand;
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::{Reply, Target};
+use crate::forward::gather::SELECT;
 use crate::forward::gather::{Gather, Next, Piece};
 use crate::request::admit::permit_queued;
 use crate::request::{Client, Context, Job, Request, Stage};
@@ -28,6 +31,8 @@ struct Gathering {
     gather: Gather,
     /// What follows the present gather, if keys are watched.
     sequel: Option<Sequel>,
+    /// The database that its queue selects, perhaps at another node.
+    selected: Option<Database>,
 }
 
 impl Job for Gathering {
@@ -37,7 +42,11 @@ impl Job for Gathering {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        let Self { gather, sequel } = self;
+        let Self {
+            gather,
+            sequel,
+            selected,
+        } = self;
         let is_watch = matches!(sequel, Some(Sequel::Versions(_)));
         let reply = loop {
             let reply = client.complete(gather, form, context)?;
@@ -49,6 +58,10 @@ impl Job for Gathering {
                 },
             }
         };
+        if let (Some(database), [b'*', b'0'..=b'9', ..]) = (*selected, &reply[..]) {
+            client.state.database = database;
+            client.registration.publish_client(&client.state);
+        }
         if is_watch || !gather.has_run_here() {
             let outcome = if reply.starts_with(b"-") {
                 Outcome::Failed
@@ -92,6 +105,19 @@ impl Job for Gathering {
     }
 }
 
+fn last_selected(queue: &Transaction, databases: Databases) -> Option<Database> {
+    let selects = (!databases.is_spread)
+        .then(|| queue.commands())?
+        .filter(|(spec, _)| spec.id == SELECT);
+    selects
+        .filter_map(|(_, args)| {
+            databases
+                .find(parse_i64(args[1])?.try_into().ok()?, "SELECT")
+                .ok()
+        })
+        .last()
+}
+
 impl Client {
     #[cold]
     #[inline(never)]
@@ -102,6 +128,7 @@ impl Client {
     ) -> Attempt {
         context.require_no_pending()?;
         self.require_room_for_foreign_keys()?;
+        let selected = last_selected(&self.transaction, context.dispatcher.process().databases());
         let (gather, sequel) = match request.spec.id {
             CommandId::EXEC => match self.take_queue(context)? {
                 Some(first) => first,
@@ -129,7 +156,14 @@ impl Client {
                 (gather, None)
             }
         };
-        self.begin(Box::new(Gathering { gather, sequel }), request.form);
+        self.begin(
+            Box::new(Gathering {
+                gather,
+                sequel,
+                selected,
+            }),
+            request.form,
+        );
         Ok(())
     }
 
@@ -288,6 +322,7 @@ impl Client {
                         .dispatcher
                         .send_part(context.id, number, command, |forward| {
                             forward.user = self.script_user().filter(|_| part.has_script);
+                            forward.database = self.state.database;
                             forward.due_by(gather.deadline());
                         });
                 }

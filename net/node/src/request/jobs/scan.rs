@@ -53,8 +53,7 @@ pub(crate) fn goes_by_ranges(args: &[&[u8]], view: &View) -> bool {
 
 pub(crate) fn begin(args: &[&[u8]], context: &Context<'_, '_>) -> Attempt<Box<dyn Job>> {
     let cursor = scan_cursor(args).ok_or(CommandError::InvalidCursor)?;
-    let start = RangeCursor::new(cursor)
-        .unwrap_or_else(|| RangeCursor::of(Range::all().next().expect("there are ranges")));
+    let start = RangeCursor::new(cursor).unwrap_or(RangeCursor::START);
     Ok(Box::new(Scan {
         options: Pending::of(&args[2..]),
         count: ScanOptions::parse(&args[2..], false)?

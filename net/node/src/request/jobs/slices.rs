@@ -1,17 +1,22 @@
 //! Commands on many keys, which are executed a slice per turn so that other clients don't wait for them.
 
+use fulmar_cluster::Epoch;
 use fulmar_commands::SlicedCommand;
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Access, Outcome};
 
+use super::retry::Retry;
 use crate::dispatch::halt::{Attempt, Event};
 use crate::request::{Client, Context, Job, Stage};
 use crate::wire::form::{ReplyForm, with_sink};
+use crate::wire::pending::Pending;
 
 pub(crate) struct Slices {
     pub(crate) sliced: Box<SlicedCommand>,
     /// The time that the slices so far have taken.
     pub(crate) us: u64,
+    /// The epoch in which it has begun, if it counts on finding all keys at this node.
+    pub(crate) whole_in: Option<Epoch>,
 }
 
 impl Job for Slices {
@@ -21,7 +26,11 @@ impl Job for Slices {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        let Self { sliced, us } = self;
+        let Self {
+            sliced,
+            us,
+            whole_in,
+        } = self;
         let mask = sliced.shards_needed(context.dispatcher.placement());
         if !context.try_take(&mask) {
             return Err(Event::Turn.into());
@@ -37,6 +46,22 @@ impl Job for Slices {
             return Err(Event::Memory.into());
         }
         let (spec, dispatcher) = (sliced.spec(), &mut *context.dispatcher);
+        let access = spec.access(client.mode().reads_replicas);
+        if let Some(epoch) = whole_in.filter(|_| !sliced.is_begun())
+            && !(dispatcher.is_whole()
+                && mask
+                    .iter()
+                    .all(|shard| context.tokens.shard(shard).can_serve_all(access)))
+        {
+            if epoch == dispatcher.epoch() {
+                return Err(Event::Cluster.into());
+            }
+            client.begin(
+                Retry::new(spec, Pending::of(&sliced.args()), Event::Turn),
+                form,
+            );
+            return Ok(());
+        }
         if mask
             .iter()
             .any(|shard| context.tokens.shard(shard).has_locks())

@@ -202,7 +202,7 @@ impl Guards {
         }
         Self {
             owner: (random >> 1).to_string(),
-            is_on_one_node: is_on_one_node && by_node.len() == 1,
+            is_on_one_node: is_on_one_node && by_node.len() == 1 || view.sole_owner().is_some(),
             by_node,
         }
     }

@@ -5,6 +5,7 @@
 
 use fulmar_cluster::Epoch;
 use fulmar_cluster::replication::WriteId;
+use fulmar_cluster::{Layout, Topology};
 use fulmar_commands::Transaction;
 use fulmar_commands::table::Scope;
 use fulmar_protocol::command::Argv;
@@ -13,6 +14,7 @@ use fulmar_protocol::node::{
     OutOfStep, PART_BYTES_MAX, Part, ReplyForm, Status,
 };
 use fulmar_protocol::resp::{RespVersion, Slices};
+use fulmar_shard::Database;
 use fulmar_shard::{Bug, Input};
 
 use super::deferred::{DeferredCommand, State, ranges_of};
@@ -533,18 +535,44 @@ impl InboundNodeSession {
         let write_id = write_id.map(|(slot, sequence)| WriteId { slot, sequence });
         let (epoch, is_local, chains) = (Epoch(fence.epoch), options.is_local, &mut Vec::new());
         let origin = Origin::Node { epoch, is_local };
+        // Its sender may take this node for the sole primary already.
+        let is_ahead = |topology: &Topology| {
+            epoch > topology.epoch()
+                && (topology.layout() == Layout::Whole || forwarded.head.database != 0)
+                && !topology.is_whole()
+        };
+        if context
+            .dispatcher
+            .view()
+            .is_some_and(|view| is_ahead(view.topology()))
+        {
+            return Err(Event::Cluster.into());
+        }
+        let database = match forwarded.head.database {
+            0 => Database::FIRST,
+            number => context
+                .dispatcher
+                .process()
+                .databases()
+                .find(number.into(), "SELECT")?,
+        };
         if let Some(commands) = decode_transaction(args) {
             // An earlier release also sends commands that change their client.
             let mut client = Client::unlisted(origin, context.dispatcher);
             client.stand_in(origin, false, user);
-            client.state.write_id = write_id;
+            (client.state.write_id, client.state.database) = (write_id, database);
             client.transaction =
                 Transaction::of(commands.into_iter(), context.dispatcher.placement())?;
             return client.attempt(&mut Request::exec(chains, forwarded.form()), context);
         }
         let request = &mut Request::parse(Argv { args, staged: &[] }, chains, forwarded.form())?;
         let spec = request.spec;
-        if !spec.is_on_data() || spec.scope == Scope::AllShards && !is_local {
+        let is_for_sole_primary =
+            spec.scope == Scope::AllShards && !is_local && !context.dispatcher.is_whole();
+        if is_for_sole_primary && epoch != context.dispatcher.epoch() {
+            return Err(fulmar_protocol::CommandError::TryAgain.into());
+        }
+        if !spec.is_on_data() || is_for_sole_primary {
             return Err(Halt::Return(ForwardStatus::Refused));
         }
         // Without a quorum the value could be outdated by any amount of time.
@@ -555,7 +583,7 @@ impl InboundNodeSession {
             request.form = forwarded.keepable_form();
         }
         self.client.stand_in(origin, options.may_read_replica, user);
-        self.client.state.write_id = write_id;
+        (self.client.state.write_id, self.client.state.database) = (write_id, database);
         self.client.attempt(request, context)
     }
 }

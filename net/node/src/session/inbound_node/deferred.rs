@@ -163,9 +163,12 @@ fn add_ranges(args: &[&[u8]], dispatcher: &Dispatcher<'_>, ranges: &mut RangeSet
                 Route::All
             )
         }),
-        // With other reads of all keys, their client has nothing else on its way.
-        Scope::AllShards => spec.is_write() || spec.merge() == Some(Merge::Cursor),
-        Scope::Keys | Scope::Connection => false,
+        // With other reads of all keys of a spread cluster, their client has nothing else on its way.
+        Scope::AllShards => {
+            spec.is_write() || dispatcher.is_whole() || spec.merge() == Some(Merge::Cursor)
+        }
+        Scope::Keys => dispatcher.is_whole() && spec.has_other_keys(args),
+        Scope::Connection => false,
     };
     match has_any_key {
         true => *ranges = RangeSet::ALL,

@@ -153,13 +153,14 @@ const tables = {
 
 // --- the cluster ---
 
-function nodeCard(member, line) {
+function nodeCard(member, line, isWhole) {
   const [state, className] = !member.heard ? ["does not answer", "silent"]
     : member.learners > 0 ? [`receives ${member.learners} ranges`, "busy"]
     : member.ready ? ["serves", ""] : ["is not ready", "busy"];
+  const role = member.primaries ? "primary of all keys" : member.replicas + member.learners ? "replica of all keys" : "stands by";
   const card = element("div", { className: `node ${className}` },
     element("h3", {}, `${member.host}:${member.port} ${state}`),
-    element("p", {}, `primary of ${member.primaries} ranges, replica of ${member.replicas}`));
+    element("p", {}, isWhole ? role : `primary of ${member.primaries} ranges, replica of ${member.replicas}`));
   if (line) {
     card.append(
       element("p", {}, `${count(line.requests)} requests/s, replicas ${line.lag_ms} ms behind`),
@@ -175,12 +176,13 @@ function showCluster({ cluster, nodes, risks }) {
   const { to_fill: copies, to_hand_over: ranges, paused } = cluster.moves;
   byId("moves").textContent = (risks.length ? "" : "Nothing is at risk: any one node may fail. ")
     + (copies + ranges === 0 ? "No ranges are on the move."
-      : `On the move: ${copies} copies to fill, ${ranges} ranges to hand over${paused ? ", paused by an operator" : ""}.`);
+      : `On the move: ${copies} copies to fill, ${ranges} ranges to hand over${paused ? ", paused by an operator" : ""}.`)
+    + ` The layout is ${cluster.layout}.`;
   const zones = [...new Set(cluster.members.map((member) => member.zone))].sort();
   byId("zones").replaceChildren(...zones.map((zone) => element("div", { className: "zone" },
     ...(zone ? [element("h3", {}, `Zone ${zone}`)] : []),
     ...cluster.members.filter((member) => member.zone === zone)
-      .map((member) => nodeCard(member, nodes.find((line) => line.node === member.node))))));
+      .map((member) => nodeCard(member, nodes.find((line) => line.node === member.node), Boolean(cluster.sole_primary))))));
 }
 
 // A screen reader announces each change, so the list is left alone if there is none.

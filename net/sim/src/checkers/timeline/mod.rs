@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Range as Span;
 use std::sync::Arc;
 
+use fulmar_cluster::Incarnation;
 use fulmar_cluster::{NodeId, Range, Topology};
 use fulmar_engine::probe::Evicted;
 use fulmar_node::status::ClusterView;
@@ -44,6 +45,8 @@ pub(crate) struct Timeline {
     pub(crate) full: Spans,
     /// It ran a long script.
     pub(crate) scripting: Spans,
+    /// When each start of a node has reported its nth failover that may have torn transactions.
+    pub(crate) inexact_at: BTreeMap<(NodeId, Incarnation, u64), u64>,
     /// When some node last evicted each key.
     evicted_at: BTreeMap<Vec<u8>, u64>,
     pub(crate) tally: RefCell<Tally>,
@@ -73,6 +76,7 @@ impl Timeline {
             full: Spans::default(),
             scripting: Spans::default(),
             evicted_at: BTreeMap::new(),
+            inexact_at: BTreeMap::new(),
             tally: RefCell::default(),
         }
     }
@@ -125,6 +129,19 @@ impl Timeline {
         {
             tracing::warn!("the cluster has settled");
             self.last_period().span.end = now;
+        }
+    }
+
+    /// With this view, its node has reported so many inexact failovers.
+    pub(crate) fn note_inexact_failovers(&mut self, view: &ClusterView, count: u64, now: u64) {
+        let start = view
+            .topology()
+            .member(view.own())
+            .map(|one| one.incarnation);
+        if let (1.., Some(start)) = (count, start) {
+            self.inexact_at
+                .entry((view.own(), start, count))
+                .or_insert(now);
         }
     }
 

@@ -66,6 +66,7 @@ impl Period {
             FaultKind::ClockJump { .. }
             | FaultKind::CoreStall { .. }
             | FaultKind::FailOver { .. }
+            | FaultKind::Layout(_)
             | FaultKind::PauseMoves => {}
         }
         self.check_quorum(members);

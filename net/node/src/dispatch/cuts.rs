@@ -1,0 +1,104 @@
+//! A core's part in [cuts](crate::link::cuts).
+
+use fulmar_cluster::ShardIndex;
+use fulmar_shard::{Access, Bug, Shard};
+use std::sync::atomic::Ordering;
+
+use super::Dispatcher;
+use super::time_slice::SLICE_US;
+use crate::link::cuts::Pressure;
+use crate::locks::lock;
+use crate::shards::token::Tokens;
+
+/// Its core begins and sends the cuts.
+const LEADER: ShardIndex = ShardIndex(0);
+
+impl Dispatcher<'_> {
+    /// To be called before a command, once all its shards are held.
+    #[inline]
+    pub(crate) fn align_with_cuts(&mut self, access: Access, tokens: &mut Tokens<'_>) {
+        match access {
+            Access::Write if !Bug::WritesIntoOpenCut.is_on() => self.close_cut(tokens),
+            Access::ReadStale => self.process.incoming_cuts.apply_all(tokens, self.now()),
+            _ => {}
+        }
+    }
+
+    #[inline]
+    pub(super) fn close_cut(&mut self, tokens: &mut Tokens<'_>) {
+        if self.process.outgoing_cuts.close(tokens, self.now()) {
+            self.note_written(LEADER);
+        }
+    }
+
+    /// At a sole primary, asks for a cut if this core has something for one.
+    pub(super) fn report_to_leader(&mut self, own: &mut Tokens<'_>) -> Pressure {
+        let cuts = &self.process.outgoing_cuts;
+        let mut pressure = cuts.report(own.shard(self.own), self.now());
+        if self.own == LEADER {
+            self.announce_flush(own.shard(LEADER).delayed_flush.asked_unix_ms);
+        }
+        let has_borrowed = self.own == LEADER && !self.wakeups.written.is_empty();
+        if (pressure.wants_cut || has_borrowed) && cuts.want() {
+            self.note_written(LEADER);
+        }
+        // No cut ends before such a script does, and that may be never.
+        if (0..self.process.config.shards).any(|one| own.is_blocked(ShardIndex(one))) {
+            pressure.awaited.clear();
+        }
+        pressure
+    }
+
+    /// Only the sole primary executes a `flush_all`, but its successor may be the one to carry it out.
+    fn announce_flush(&self, asked_unix_ms: u64) {
+        if let (Some(shared), Some(view)) = (&self.process.cluster, self.view())
+            && shared.announced_flush.load(Ordering::Relaxed) != asked_unix_ms
+        {
+            shared
+                .announced_flush
+                .store(asked_unix_ms, Ordering::Relaxed);
+            let members = view.topology().members().iter().map(|member| member.id);
+            lock(&shared.news_due).extend(members.filter(|&node| node != view.own()));
+        }
+    }
+
+    /// Applies what is queued for this core's shard, for one time slice. True if there is more.
+    pub(super) fn apply_cuts(&self, shard: &mut Shard) -> bool {
+        let (cuts, mut until_us) = (&self.process.incoming_cuts, None);
+        while cuts.apply_next(shard, self.now()) && cuts.has_queued(self.own) {
+            let now_us = self.host().clock_us();
+            if now_us >= *until_us.get_or_insert(now_us + SLICE_US) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Sends the cut that is complete, and begins the next. Shards whose cores sleep are closed from here.
+    pub(super) fn lead_cuts(&mut self, is_sole_primary: bool, own: &mut Tokens<'_>) {
+        let (cuts, now) = (&self.process.outgoing_cuts, self.now().cluster_time());
+        let Some(nodes) = self.nodes.as_mut().filter(|_| self.own == LEADER) else {
+            return;
+        };
+        nodes.send_cut(cuts, now);
+        if !is_sole_primary || nodes.leader.is_open() {
+            return;
+        }
+        nodes.begin_cut(cuts, now);
+        self.close_cut(own);
+        for shard in (1..self.process.config.shards)
+            .map(ShardIndex)
+            .filter(|&shard| cuts.is_open_at(shard))
+        {
+            let mut tokens = Tokens::new(&self.process.shards);
+            match self.may_use(shard) && tokens.try_take(shard) {
+                true => self.close_cut(&mut tokens),
+                false => self.note_written(shard),
+            }
+        }
+        if let Some(nodes) = &mut self.nodes {
+            nodes.send_cut(cuts, now);
+            self.has_unsent_writes |= nodes.leader.has_work(cuts);
+        }
+    }
+}

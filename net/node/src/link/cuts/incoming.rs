@@ -1,0 +1,253 @@
+//! The cuts that a follower has received, until its shards have applied them.
+//!
+//! # Invariants
+//! 1. A cut is queued for all shards in one step, or for none.
+//! 2. None is queued while the shards seal its sender or change their primary, and each applies its queue before it does so.
+
+use std::collections::VecDeque;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
+
+use fulmar_cluster::replication::{Cut, Header, Verdict};
+use fulmar_cluster::{Epoch, Incarnation, NodeId, ShardIndex, Topology};
+use fulmar_shard::{Account, Budget, Buffer, Labels, Now, Shard};
+use smallvec::SmallVec;
+
+use super::outgoing::PART_BYTES_MAX;
+use crate::cluster::board::Work;
+use crate::link::replicate::apply_batch;
+use crate::locks::lock;
+use crate::shards::token::Tokens;
+
+/// One start of a node.
+type Start = (NodeId, Incarnation);
+
+struct Batch {
+    header: Header,
+    entries: Buffer,
+    /// When its times to live were read, by this node's clock.
+    sent_ms: u64,
+}
+
+/// A cut whose batches are arriving.
+pub(crate) struct ArrivingCut {
+    cut: Cut,
+    labels: Labels,
+    batches: Vec<Batch>,
+    bytes_left: usize,
+}
+
+impl ArrivingCut {
+    /// `None` if its frame is invalid. Its sender has this many `cores`.
+    pub(crate) fn begin(frame: &[u8], cores: u16) -> Option<Self> {
+        let cut = Cut::decode(frame)?;
+        // The last batch for each of this node's cores may exceed a part's bound.
+        let bytes_left = usize::from(cores) * 16 * PART_BYTES_MAX;
+        Some(Self {
+            cut,
+            labels: Labels::from_bits(cut.labels)?,
+            batches: Vec::new(),
+            bytes_left,
+        })
+    }
+
+    /// `None` if the cut is too long.
+    pub(crate) fn push(
+        &mut self,
+        (header, entries): (Header, &[u8]),
+        sent_ms: u64,
+        budget: &Arc<Budget>,
+    ) -> Option<()> {
+        self.bytes_left = self
+            .bytes_left
+            .checked_sub(size_of::<Batch>() + entries.len())?;
+        let entries = Buffer::new(entries.to_vec(), Account::Replication, Some(budget));
+        self.batches.push(Batch {
+            header,
+            entries,
+            sent_ms,
+        });
+        Some(())
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.batches.len() >= self.cut.batches_count as usize
+    }
+}
+
+/// The sender's windows bound the queues, since a batch is acknowledged only when it is applied.
+pub(crate) struct IncomingCuts {
+    /// By shard.
+    has_queued: Box<[AtomicBool]>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The sole primary by the topology that all shards have, and the epoch of that.
+    primary: Option<Start>,
+    epoch: Epoch,
+    is_paused: bool,
+    /// Those of its last cut.
+    labels: Option<Labels>,
+    /// With their queues, the shards are in a state that the primary had.
+    is_exact: bool,
+    queues: Vec<Queue>,
+}
+
+#[derive(Default)]
+struct Queue {
+    labels: Option<Labels>,
+    batches: VecDeque<Batch>,
+}
+
+impl IncomingCuts {
+    pub(crate) fn new(shards_count: usize) -> Self {
+        let queues = (0..shards_count).map(|_| Queue::default()).collect();
+        Self {
+            has_queued: (0..shards_count).map(|_| AtomicBool::new(false)).collect(),
+            state: Mutex::new(State {
+                queues,
+                ..State::default()
+            }),
+        }
+    }
+
+    /// Queues a complete cut, and calls `wake` with its shards. One of a former primary is dropped. False if it must wait
+    /// for a topology.
+    pub(crate) fn admit(
+        &self,
+        cut: &mut ArrivingCut,
+        from: Start,
+        mut wake: impl FnMut(ShardIndex),
+    ) -> bool {
+        let state = &mut *lock(&self.state);
+        if state.is_paused
+            || cut
+                .batches
+                .iter()
+                .any(|batch| batch.header.epoch > state.epoch)
+        {
+            return false;
+        }
+        if state.primary != Some(from) {
+            return true;
+        }
+        state.is_exact = cut.cut.is_exact;
+        let are_labels_new = state.labels.replace(cut.labels) != Some(cut.labels);
+        for batch in cut.batches.drain(..) {
+            state.queues[batch.header.to.core.core.index()]
+                .batches
+                .push_back(batch);
+        }
+        for (index, queue) in (0..).map(ShardIndex).zip(&mut state.queues) {
+            if are_labels_new {
+                queue.labels = state.labels;
+            }
+            if (are_labels_new || !queue.batches.is_empty())
+                && !self.has_queued[index.index()].swap(true, SeqCst)
+            {
+                wake(index);
+            }
+        }
+        true
+    }
+
+    /// To be called before the shards are given some work.
+    pub(crate) fn prepare_for(&self, work: &Work) {
+        let state = &mut *lock(&self.state);
+        state.is_paused |= match work {
+            Work::Seal { nodes, .. } => {
+                state.primary.is_some_and(|(node, _)| nodes.contains(&node))
+            }
+            Work::Install(topology) => primary_of(topology) != state.primary,
+            _ => false,
+        };
+    }
+
+    /// All shards have this topology. True if it promotes this node while it was catching up.
+    pub(crate) fn note_installed(&self, topology: &Topology, own: Start) -> bool {
+        let state = &mut *lock(&self.state);
+        (state.primary, state.epoch, state.is_paused, state.labels) =
+            (primary_of(topology), topology.epoch(), false, None);
+        state.is_exact &= topology.is_whole();
+        state.primary == Some(own) && !std::mem::replace(&mut state.is_exact, true)
+    }
+
+    #[inline]
+    pub(crate) fn has_queued(&self, shard: ShardIndex) -> bool {
+        self.has_queued[shard.index()].load(SeqCst)
+    }
+
+    /// Applies the next batch of a shard's queue. False if there is none.
+    pub(crate) fn apply_next(&self, shard: &mut Shard, now: Now) -> bool {
+        if !self.has_queued(shard.index()) {
+            return false;
+        }
+        let mut state = lock(&self.state);
+        let queue = &mut state.queues[shard.index().index()];
+        let (labels, batch) = (queue.labels.take(), queue.batches.pop_front());
+        self.has_queued[shard.index().index()].store(!queue.batches.is_empty(), SeqCst);
+        drop(state);
+        self.apply(labels, batch, shard, now);
+        true
+    }
+
+    /// Applies all that is queued for a shard.
+    pub(crate) fn apply_queue(&self, shard: &mut Shard, now: Now) {
+        let queue = self.take_queue(&mut lock(&self.state), shard.index());
+        self.apply(queue.labels, queue.batches, shard, now);
+    }
+
+    /// Brings all held shards to the same cut, so that a read sees no part of a transaction.
+    pub(crate) fn apply_all(&self, tokens: &mut Tokens<'_>, now: Now) {
+        let mut is_behind = false;
+        tokens.for_each(|shard| is_behind |= self.has_queued(shard.index()));
+        if !is_behind {
+            return;
+        }
+        let mut state = lock(&self.state);
+        let queues: SmallVec<[_; 4]> = tokens
+            .held()
+            .map(|shard| (shard, self.take_queue(&mut state, shard)))
+            .collect();
+        drop(state);
+        for (shard, queue) in queues {
+            self.apply(queue.labels, queue.batches, tokens.shard(shard), now);
+        }
+    }
+
+    fn take_queue(&self, state: &mut State, shard: ShardIndex) -> Queue {
+        self.has_queued[shard.index()].store(false, SeqCst);
+        std::mem::take(&mut state.queues[shard.index()])
+    }
+
+    fn apply(
+        &self,
+        labels: Option<Labels>,
+        batches: impl IntoIterator<Item = Batch>,
+        shard: &mut Shard,
+        now: Now,
+    ) {
+        if let Some(labels) = labels {
+            shard.follow_labels(labels, now);
+        }
+        for Batch {
+            header,
+            entries,
+            sent_ms,
+        } in batches
+        {
+            let late_ms = now.time.0.saturating_sub(sent_ms);
+            if apply_batch((&header, &entries), late_ms, shard, now) != Some(Verdict::Apply) {
+                lock(&self.state).is_exact = false;
+            }
+        }
+    }
+}
+
+fn primary_of(topology: &Topology) -> Option<Start> {
+    let member = topology.member(topology.sole_primary()?)?;
+    Some((member.id, member.incarnation))
+}

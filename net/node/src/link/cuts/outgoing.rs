@@ -1,0 +1,370 @@
+//! The cuts that a sole primary makes.
+//!
+//! A shard *closes* a cut by encoding all that its followers lack. Values are read then, so none is newer than the cut.
+//!
+//! # Invariants
+//! 1. A write first closes the present cut on all its shards, or has them all before that cut begins. So it is in one cut.
+//! 2. One cut is open at a time, and its followers are the same for all shards.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex};
+
+use fulmar_cluster::replication::{Address, BATCH_BYTES_MAX, Cut, Flow, Replication};
+use fulmar_cluster::{NodeId, ShardIndex, Time};
+use fulmar_protocol::node::{Encoder, Purpose};
+use fulmar_shard::{Account, Budget, Charge, Labels, Now, Shard, ShardStore};
+use smallvec::SmallVec;
+
+use crate::link::links::{Links, Remote};
+use crate::link::replicate::{Broken, encode_batch};
+use crate::locks::lock;
+use crate::shards::token::Tokens;
+
+/// A shard's part of a cut is as long as its log, within these bounds. With more to send, the cut is not exact.
+const PART_BYTES_MIN: usize = 1 << 20;
+pub(super) const PART_BYTES_MAX: usize = 8 << 20;
+/// A longer buffer is not kept for the next cut.
+const KEPT_BYTES_MAX: usize = 64 * 1_024;
+/// Without writes there is a cut this often, for the reports of reads.
+const IDLE_MS: u64 = 100;
+
+pub(crate) struct OutgoingCuts {
+    number: Number,
+    /// The shards that have yet to close that cut.
+    open_count: AtomicUsize,
+    is_wanted: AtomicBool,
+    parts: Box<[Part]>,
+}
+
+/// The number of a cut. Each write reads it, so it has its own cache lines.
+#[derive(Default)]
+#[repr(align(128))]
+struct Number(AtomicU64);
+
+/// What one shard and core 0 tell each other.
+struct Part {
+    closed: Number,
+    state: Mutex<PartState>,
+}
+
+struct PartState {
+    streams: BTreeMap<NodeId, Stream>,
+    labels: Labels,
+    charge: Charge,
+}
+
+/// From one shard to one follower.
+#[derive(Default)]
+struct Stream {
+    /// Set by core 0: the follower gets the present cut; its link has broken; writers wait for it.
+    is_included: bool,
+    is_broken: bool,
+    is_awaited: bool,
+    /// Set by the shard.
+    flow: Flow,
+    frames: Vec<u8>,
+    batches_count: u32,
+    is_exact: bool,
+    /// The shard's count of changes at its last cut.
+    changes_count: u64,
+}
+
+/// What a shard's own core learns in each turn.
+#[derive(Default)]
+pub(crate) struct Pressure {
+    /// The followers for which writers wait if they lag.
+    pub(crate) awaited: SmallVec<[NodeId; 4]>,
+    /// One of them lacks so much that it would soon not fit into a cut.
+    pub(crate) is_urgent: bool,
+    pub(crate) wants_cut: bool,
+}
+
+impl OutgoingCuts {
+    pub(crate) fn new(shards_count: usize, budget: &Arc<Budget>) -> Self {
+        let part = |_| Part {
+            closed: Number::default(),
+            state: Mutex::new(PartState {
+                streams: BTreeMap::new(),
+                labels: Labels::default(),
+                charge: Charge::new(Account::Replication, budget),
+            }),
+        };
+        Self {
+            number: Number::default(),
+            open_count: AtomicUsize::new(0),
+            is_wanted: AtomicBool::new(false),
+            parts: (0..shards_count).map(part).collect(),
+        }
+    }
+
+    /// Asks for a cut. True if core 0 must be woken for that.
+    pub(crate) fn want(&self) -> bool {
+        !self.is_wanted.load(SeqCst) && !self.is_wanted.swap(true, SeqCst)
+    }
+
+    pub(crate) fn is_open_at(&self, shard: ShardIndex) -> bool {
+        self.parts[shard.index()].closed.0.load(Relaxed) != self.number.0.load(SeqCst)
+    }
+
+    /// Closes the present cut on all held shards. True if that completes it, so that core 0 must be woken.
+    #[inline]
+    pub(crate) fn close(&self, tokens: &mut Tokens<'_>, now: Now) -> bool {
+        let (number, mut is_complete) = (self.number.0.load(SeqCst), false);
+        if number != 0 {
+            tokens.for_each(|shard| {
+                if self.parts[shard.index().index()].closed.0.load(Relaxed) != number {
+                    is_complete |= self.close_part(shard, number, now);
+                }
+            });
+        }
+        is_complete
+    }
+
+    #[inline(never)]
+    fn close_part(&self, shard: &mut Shard, number: u64, now: Now) -> bool {
+        let part = &self.parts[shard.index().index()];
+        let (bytes_max, changes_count) = (part_bytes_max(shard), shard.changes_count());
+        let mut state = lock(&part.state);
+        state.labels = shard.labels();
+        shard.replicate(now, |replication, store| {
+            state.follow(replication);
+            for (&node, stream) in state.streams.iter_mut().filter(|(_, one)| one.is_included) {
+                stream.changes_count = changes_count;
+                if stream.fill(node, (replication, store), bytes_max, now.cluster_time()) {
+                    self.want();
+                }
+            }
+        });
+        let bytes = state.streams.values().map(|one| one.frames.len()).sum();
+        if bytes > KEPT_BYTES_MAX {
+            state.charge.set(bytes);
+        }
+        drop(state);
+        part.closed.0.store(number, Relaxed);
+        self.open_count.fetch_sub(1, SeqCst) == 1
+    }
+
+    /// Tells core 0 how a shard's streams stand.
+    pub(crate) fn report(&self, shard: &mut Shard, now: Now) -> Pressure {
+        let mut state = lock(&self.parts[shard.index().index()].state);
+        let (bytes_max, changes_count) = (part_bytes_max(shard) as u64, shard.changes_count());
+        let mut pressure = Pressure::default();
+        shard.replicate(now, |replication, _| {
+            state.follow(replication);
+            for (&node, stream) in &mut state.streams {
+                let before = std::mem::replace(&mut stream.flow, replication.flow_to(node));
+                pressure.wants_cut |=
+                    stream.flow.has_news || before.is_congested && !stream.flow.is_congested;
+                if stream.is_awaited {
+                    let unsent_bytes =
+                        (changes_count - stream.changes_count) * stream.flow.entry_bytes;
+                    pressure.is_urgent |= !stream.is_included && unsent_bytes > bytes_max / 2;
+                    pressure.awaited.push(node);
+                }
+            }
+        });
+        pressure
+    }
+
+    fn for_each_stream(&self, mut visit: impl FnMut(NodeId, &mut Stream)) {
+        for part in &self.parts {
+            lock(&part.state)
+                .streams
+                .iter_mut()
+                .for_each(|(&node, stream)| visit(node, stream));
+        }
+    }
+}
+
+fn part_bytes_max(shard: &Shard) -> usize {
+    match shard.budget.as_ref().is_some_and(|budget| budget.is_full()) {
+        // No item would make room for a long buffer.
+        true => BATCH_BYTES_MAX,
+        false => shard
+            .replication()
+            .map_or(0, Replication::log_bytes_max)
+            .clamp(PART_BYTES_MIN, PART_BYTES_MAX),
+    }
+}
+
+fn cores_of(node: NodeId, replication: &Replication) -> SmallVec<[Address; 4]> {
+    replication
+        .followers()
+        .filter(|to| to.core.node == node)
+        .collect()
+}
+
+impl PartState {
+    /// Keeps a stream for each follower, and ends the sessions of broken links.
+    fn follow(&mut self, replication: &mut Replication) {
+        let nodes = || {
+            replication
+                .followers()
+                .map(|to| to.core.node)
+                .filter(|_| replication.is_sole_primary())
+        };
+        self.streams
+            .retain(|&node, _| nodes().any(|one| one == node));
+        nodes().for_each(|node| _ = self.streams.entry(node).or_default());
+        for (&node, stream) in &mut self.streams {
+            if std::mem::take(&mut stream.is_broken) {
+                cores_of(node, replication)
+                    .into_iter()
+                    .for_each(|to| replication.handle_disconnected(to.core));
+            }
+        }
+    }
+}
+
+impl Stream {
+    /// Encodes what the follower lacks. True if something is left for the next cut.
+    fn fill(
+        &mut self,
+        node: NodeId,
+        (replication, store): (&mut Replication, &ShardStore<'_>),
+        bytes_max: usize,
+        now: Time,
+    ) -> bool {
+        let mut cores = cores_of(node, replication);
+        for &to in &cores {
+            if !replication.is_connected(to) {
+                replication.handle_connected(to);
+            }
+        }
+        while !cores.is_empty() && self.frames.len() < bytes_max {
+            cores.retain(|to| {
+                let is_made = encode_batch(*to, replication, store, &mut self.frames, now);
+                self.batches_count += u32::from(is_made);
+                is_made
+            });
+            self.flow = replication.flow_to(node);
+            cores.retain(|_| self.flow.has_news);
+        }
+        self.is_exact = replication.has_sent_all(node);
+        !cores.is_empty() || self.flow.has_unread_log
+    }
+}
+
+/// Core 0's part: it begins cuts, and sends them.
+#[derive(Default)]
+pub(crate) struct CutLeader {
+    /// The followers that get the open cut; `None` if none is open.
+    included: Option<SmallVec<[NodeId; 4]>>,
+    /// A follower was left out of the last cut.
+    is_owed: bool,
+    began_at: Time,
+}
+
+impl CutLeader {
+    pub(crate) fn is_open(&self) -> bool {
+        self.included.is_some()
+    }
+
+    /// Whether the next turn would begin a cut.
+    pub(crate) fn has_work(&self, cuts: &OutgoingCuts) -> bool {
+        !self.is_open() && cuts.is_wanted.load(SeqCst)
+    }
+
+    pub(crate) fn note_broken(&mut self, cuts: &OutgoingCuts, broken: &Broken) {
+        self.included
+            .iter_mut()
+            .for_each(|all| all.retain(|node| !broken.has(*node)));
+        self.is_owed = true;
+        cuts.for_each_stream(|node, stream| {
+            if broken.has(node) {
+                *stream = Stream {
+                    is_broken: true,
+                    ..Stream::default()
+                };
+            }
+        });
+    }
+
+    /// Begins a cut if one is due. It leaves out followers that have too much on its way. `is_awaited` gets each follower, and
+    /// for how long that has left batches unanswered.
+    pub(crate) fn begin(
+        &mut self,
+        cuts: &OutgoingCuts,
+        links: &mut Links,
+        now: Time,
+        mut is_awaited: impl FnMut(&Links, NodeId, u64) -> bool,
+    ) {
+        if self.is_open()
+            || !(cuts.is_wanted.swap(false, SeqCst)
+                || self.is_owed
+                || now.ms_since(self.began_at) >= IDLE_MS)
+        {
+            return;
+        }
+        let mut flows = SmallVec::<[(NodeId, Flow); 16]>::new();
+        cuts.for_each_stream(|node, stream| flows.push((node, stream.flow)));
+        flows.sort_unstable_by_key(|&(node, _)| node);
+        let (mut included, mut awaited) = (SmallVec::new(), SmallVec::<[NodeId; 4]>::new());
+        (self.is_owed, self.began_at) = (false, now);
+        for all in flows.chunk_by(|one, next| one.0 == next.0) {
+            let (node, flows) = (all[0].0, || all.iter().map(|(_, flow)| flow));
+            let link = Remote::Node(node).link_for(Purpose::Replicate);
+            let is_open = links.want(link, now);
+            match is_open
+                && links.writer(link, now).is_some()
+                && !flows().any(|one| one.is_congested)
+            {
+                true => included.push(node),
+                false => self.is_owed = true,
+            }
+            let silent_since = flows()
+                .filter_map(|one| one.silent_since)
+                .min()
+                .unwrap_or(now);
+            if is_open && is_awaited(links, node, now.ms_since(silent_since)) {
+                awaited.push(node);
+            }
+        }
+        cuts.for_each_stream(|node, stream| {
+            (stream.is_included, stream.is_awaited) =
+                (included.contains(&node), awaited.contains(&node));
+        });
+        if !included.is_empty() {
+            self.included = Some(included);
+            cuts.open_count.store(cuts.parts.len(), SeqCst);
+            cuts.number.0.fetch_add(1, SeqCst);
+        }
+    }
+
+    /// Sends the open cut, if all shards have closed it.
+    pub(crate) fn send(&mut self, cuts: &OutgoingCuts, links: &mut Links, now: Time) {
+        let Some(included) = self.included.take_if(|_| cuts.open_count.load(SeqCst) == 0) else {
+            return;
+        };
+        let mut parts: SmallVec<[_; 16]> =
+            cuts.parts.iter().map(|part| lock(&part.state)).collect();
+        for node in included {
+            let streams = || parts.iter().map(|part| part.streams.get(&node));
+            let cut = Cut {
+                batches_count: streams().flatten().map(|one| one.batches_count).sum(),
+                is_exact: streams().all(|one| one.is_some_and(|one| one.is_exact)),
+                labels: parts[0].labels.to_bits(),
+            };
+            let link = Remote::Node(node).link_for(Purpose::Replicate);
+            if let Some(out) = links.writer(link, now).filter(|_| cut.batches_count > 0) {
+                let mut encoder = Encoder::new(out);
+                let mut frame = encoder.cut();
+                cut.encode(frame.payload());
+                frame.finish();
+                streams()
+                    .flatten()
+                    .for_each(|one| out.extend_from_slice(&one.frames));
+            }
+        }
+        for part in &mut parts {
+            for stream in part.streams.values_mut() {
+                (stream.batches_count, stream.is_exact) = (0, false);
+                stream.frames.clear();
+                stream.frames.shrink_to(KEPT_BYTES_MAX);
+            }
+            part.charge.set(0);
+        }
+    }
+}

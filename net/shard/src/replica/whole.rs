@@ -1,0 +1,66 @@
+//! A shard in the layout `whole`, where it has the same role for all its ranges, and several databases.
+
+use fulmar_cluster::replication::Replication;
+use fulmar_cluster::{Range, Topology};
+use fulmar_engine::Database;
+
+use super::{Labels, Replica};
+use crate::{Access, Change, Now, Shard};
+
+impl Replica {
+    /// Followers get the labels with each cut. The entry, of the empty key, makes the swap a write that WAIT and a failover count.
+    pub(super) fn log_swap(&mut self, both: [Database; 2], now: Now) {
+        self.labels.swap(both);
+        self.replication
+            .log_change(Range::of(b""), b"", now.cluster_time());
+    }
+}
+
+impl Shard {
+    /// Whether its cluster has a sole primary.
+    #[inline]
+    pub fn is_whole(&self) -> bool {
+        self.replication().is_some_and(Replication::is_whole)
+    }
+
+    /// Whether that is another node.
+    pub fn has_other_primary(&self) -> bool {
+        self.replication()
+            .is_some_and(|one| one.is_whole() && !one.is_sole_primary())
+    }
+
+    /// In such a cluster, whether a command that may use any key can be executed now.
+    pub fn can_serve_all(&self, access: Access) -> bool {
+        // The range with a shard's number is at home there. The primary changes only after all ranges are paused.
+        self.can_serve(self.index().0, access)
+    }
+
+    /// The labels of its databases.
+    pub fn labels(&self) -> Labels {
+        self.replica
+            .as_ref()
+            .map_or_else(Labels::default, |one| one.labels)
+    }
+
+    /// Swaps databases until they have the labels of the primary's.
+    pub fn follow_labels(&mut self, labels: Labels, now: Now) {
+        if self.labels() == labels {
+            return;
+        }
+        for database in Labels::databases() {
+            if let Some(present) = self.labels().database(labels.of(database)) {
+                self.swap_databases([database, present], now);
+            }
+        }
+        self.emit(|| Change::AllShards, now);
+    }
+
+    /// A spread cluster has no labels, so what was replicated under swapped ones must be copied again.
+    pub(crate) fn drop_labels(&mut self, next: &Topology) {
+        if let Some(replica) = self.replica.as_mut().filter(|_| !next.is_whole())
+            && std::mem::take(&mut replica.labels) != Labels::default()
+        {
+            replica.replication.forget_histories();
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! In the layout `whole`, amounts that move between accounts add up to 0, also after a failover.
+
+use fulmar_node::Port;
+
+use super::{Client, Command, Reply, command, in_transaction};
+use crate::checkers::{Case, Excuse, require};
+use crate::plan::pick;
+
+/// An account is a string and a field, in each of some databases. Databases 13 and 14 are swapped now and then, and 15 is
+/// flushed, so that one trades only with itself.
+const ACCOUNTS_COUNT: u8 = 6;
+const ADD_UP: &str = "local sum = 0 \
+    for _, database in ipairs{0, 13, 14, 15} do redis.call('SELECT', database) for n = 0, ARGV[2] - 1 do \
+        sum = sum + (redis.call('GET', ARGV[1] .. 's' .. n) or 0) + (redis.call('HGET', ARGV[1] .. 'h' .. n, 'f') or 0) \
+    end end return sum";
+
+pub(super) async fn move_and_add_up(client: &mut Client) -> Option<()> {
+    let (since, name) = (client.now(), client.fresh_name("account"));
+    let add_up = command!["EVAL_RO", ADD_UP, "0", name, ACCOUNTS_COUNT.to_string()];
+    while client.pause().await {
+        let Some(mut connection) = client.connect(Port::Resp) else {
+            continue;
+        };
+        while client.pause().await {
+            let mut commands: Vec<_> = (0..client.rng.u8(1..8))
+                .flat_map(|_| step(client, &name))
+                .collect();
+            commands.push(add_up.clone());
+            // Meanwhile a replica shows the states that a failover could leave.
+            let replica = client
+                .connect(Port::Replica)
+                .filter(|_| client.checkers().timeline.is_calm());
+            let began = client.now();
+            connection.send(&commands);
+            if let Some(mut replica) = replica {
+                for _ in 0..4 {
+                    let Some(sum) = replica.call(add_up.clone()).await else {
+                        break;
+                    };
+                    judge(client, &sum, since, Some(began))?;
+                }
+            }
+            let Some(replies) = connection.replies(commands.len()).await else {
+                break;
+            };
+            judge(client, replies.last()?, since, None)?;
+        }
+    }
+    Some(())
+}
+
+fn step(client: &mut Client, name: &str) -> Vec<Command> {
+    let databases: &[&str] = if client.one_in(4) {
+        &["15"]
+    } else {
+        &["0", "13", "14"]
+    };
+    let amount = client.rng.i32(1..1_000);
+    let mut book = |amount: i32| {
+        let (number, amount) = (client.rng.u8(..ACCOUNTS_COUNT), amount.to_string());
+        let change = match client.rng.bool() {
+            true => command!["INCRBY", format!("{name}s{number}"), amount],
+            false => command!["HINCRBY", format!("{name}h{number}"), "f", amount],
+        };
+        [command!["SELECT", pick(&mut client.rng, databases)], change]
+    };
+    let commands = [book(amount), book(-amount)].concat();
+    match client.rng.u8(..100) {
+        0 => vec![command!["SELECT", "15"], command!["FLUSHDB"]],
+        1..5 => vec![command!["SWAPDB", "13", "14"]],
+        5..50 => in_transaction(commands),
+        _ => {
+            let script = "for _, line in ipairs(ARGV) do local words = {} \
+                for word in line:gmatch('%S+') do table.insert(words, word) end redis.call(unpack(words)) end";
+            vec![
+                command!["EVAL", script, "0"]
+                    .into_iter()
+                    .chain(commands.iter().map(|words| words.join(&b' ')))
+                    .collect(),
+            ]
+        }
+    }
+}
+
+/// `None` if the sum is wrong, so that the client begins again with other accounts.
+fn judge(client: &Client, sum: &Reply, since: u64, at_replica_since: Option<u64>) -> Option<()> {
+    let &Reply::Integer(sum) = sum else {
+        return Some(());
+    };
+    client.scene.judge("sums", |checkers, now| {
+        let (timeline, case) = (
+            &checkers.timeline,
+            &Case {
+                keys: None,
+                machines: 0,
+                span: since..now,
+            },
+        );
+        let was_reported = timeline.inexact_at.values().any(|&at| at >= since);
+        let may_be_behind = at_replica_since.is_some_and(|began| {
+            !timeline.is_calm()
+                || timeline.busy_us(&Case {
+                    span: began.saturating_sub(500_000)..now,
+                    ..case.clone()
+                }) > 100_000
+        });
+        let holds = sum == 0
+            || timeline.excuse(Excuse::InexactFailover, case, was_reported)
+            || timeline.excuse(Excuse::CatchingUp, case, may_be_behind);
+        require(holds, || {
+            format!(
+                "the accounts add up to {sum}; at a replica: {}",
+                at_replica_since.is_some()
+            )
+        })
+    });
+    (sum == 0).then_some(())
+}
