@@ -2,6 +2,8 @@
 nodes: 3
 # Replicas of each key, 0 to 3. Only the value at the first installation counts.
 replicas: 1
+# "spread", or "whole" for applications without hash tags. Later changes are made with `fulmar cluster layout`.
+layout: spread
 
 image:
   # cli/packaging/build-image builds it; push it to a registry that the cluster can reach.

@@ -10,6 +10,7 @@
   "join" (printf "%s:16379" (include "fulmar.nodesHost" .))
   "bootstrap_expect" "$(BOOTSTRAP_NODES)"
   "replicas" .Values.replicas
+  "layout" (.Values.layout | default "spread")
   "zone" "$(POD_ZONE)"
   "node_dir" "/var/lib/fulmar/node"
   "drain_timeout" .Values.drainTimeout
