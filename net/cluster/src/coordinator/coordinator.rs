@@ -502,7 +502,7 @@ impl Coordinator {
         }
         self.restart.handle_topology(&topology, (me, incarnation));
         self.requests.handle_topology(&topology);
-        self.operator.handle_topology(self.now);
+        self.operator.handle_topology(&topology, me, self.now);
         let delay_ms = self.config.rebuild_delay_ms;
         self.schedule
             .handle_topology(before.as_deref(), &topology, self.now, delay_ms);

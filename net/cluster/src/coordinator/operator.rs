@@ -38,8 +38,12 @@ impl OperatorRequests {
         is_speaking.then_some(self.repeat_at)
     }
 
-    /// Repeats requests, so that new members learn of them.
-    pub(super) fn handle_topology(&mut self, now: Time) {
+    /// Forgets requests that are fulfilled, and repeats others so that new members learn of them.
+    pub(super) fn handle_topology(&mut self, topology: &Topology, me: NodeId, now: Time) {
+        if let Some(primary) = topology.sole_primary() {
+            self.failovers.remove(&primary);
+            self.fail_over_until.take_if(|_| primary == me);
+        }
         if self.newest.is_some() {
             self.say_until = Some(now.plus_ms(OPERATOR_REQUEST_MS));
             self.repeat_at = now;
@@ -129,6 +133,9 @@ impl Coordinator {
     }
 
     pub(super) fn receive_fail_over(&mut self, from: NodeId) {
+        if self.decided.as_deref().and_then(Topology::sole_primary) == Some(from) {
+            return;
+        }
         let until = self.now.plus_ms(JOINER_MS);
         let before = self.operator.failovers.insert(from, until);
         if before.is_none_or(|before| before <= self.now) {
@@ -202,10 +209,9 @@ impl Coordinator {
     /// The table that makes those who asked for it the primaries of the ranges that they have whole copies of.
     pub(super) fn failover_step(&self, topology: &Topology) -> Option<Step> {
         let mut next_primaries: Vec<NodeId> = self.operator.next_primaries(self.now).collect();
-        if let Some(primary) = topology.sole_primary() {
-            let first = [primary]
-                .into_iter()
-                .chain(topology.whole_replicas())
+        if topology.is_whole() {
+            let first = topology
+                .whole_replicas()
                 .find(|node| next_primaries.contains(node));
             next_primaries = Vec::from_iter(first);
         }
