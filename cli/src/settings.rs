@@ -161,7 +161,7 @@ pub(crate) struct Settings {
     /// Memory limit for data and connections, such as 512MiB [default: half of the machine's memory or cgroup limit]
     #[arg(long, value_name = "SIZE", env = "FULMAR_MAX_MEMORY")]
     max_memory: Option<Size>,
-    /// Number of databases for SELECT, at most 31; a cluster node always has one [default: 16]
+    /// Number of databases for SELECT, at most 31; a cluster has one, or 16 with --layout whole [default: 16]
     #[arg(long, value_name = "N", env = "FULMAR_DATABASES")]
     databases: Option<u8>,
     /// Maximum size of a value [default: 64MiB]

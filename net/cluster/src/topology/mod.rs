@@ -240,6 +240,11 @@ impl Topology {
         self.sole_primary.is_some()
     }
 
+    /// Whether a member has no copies because others hold them all. O(ranges).
+    pub fn is_standby(&self, node: NodeId) -> bool {
+        self.is_whole() && !self.ranges().any(|(_, copies)| copies.is_held_by(node))
+    }
+
     /// The members that are replicas of all ranges. O(ranges).
     pub fn whole_replicas(&self) -> impl Iterator<Item = NodeId> {
         let has_all = |node: &NodeId| {

@@ -33,6 +33,13 @@ pub(super) fn set(
         wanted.mode = modes.first().copied().unwrap_or(TrackingMode::Reads);
         wanted.is_choice_given = current.is_choice_given;
         if wanted.mode == Broadcast {
+            if !client.is_cluster_client
+                && node
+                    .cluster()
+                    .is_some_and(|view| view.topology().is_standby(view.own()))
+            {
+                return refuse("this node stands by and sees no changes; use BCAST at the primary");
+            }
             wanted.prefixes.clone_from(&current.prefixes);
             let all = if prefixes.is_empty() {
                 &[&b""[..]][..]

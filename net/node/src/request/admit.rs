@@ -73,11 +73,16 @@ impl Client {
         request: &mut Request<'_, '_>,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        if request.spec.scope != Scope::Script {
+        let (spec, args) = (request.spec, request.argv.args);
+        let declares_writes = || {
+            (spec.name == "fcall" || args[1].starts_with(b"#!"))
+                && context.dispatcher.scripts.may_write(spec, args)
+        };
+        if spec.scope != Scope::Script || declares_writes() {
             return Err(CommandError::ReadOnly.into());
         }
-        let name = [request.spec.name, "_ro"].concat();
-        let args = &[&[name.as_bytes()], &request.argv.args[1..]].concat();
+        let name = [spec.name, "_ro"].concat();
+        let args = &[&[name.as_bytes()], &args[1..]].concat();
         let argv = Argv {
             args,
             ..request.argv

@@ -249,6 +249,13 @@ impl Client {
     fn look_up_user(&mut self, dispatcher: &Dispatcher<'_>) -> bool {
         let access = &dispatcher.process().access;
         let generation = access.generation();
+        // In a spread cluster it would read a part of the keys, or write to another database than it means.
+        if self.checks.is_whole
+            && !dispatcher.process().is_whole()
+            && (self.is_read_only() || self.transaction.any_queued(|spec, _| spec.name == "select"))
+        {
+            return false;
+        }
         if self.origin.is_resp() {
             let users = access.users();
             let Some(user) = self.registration.renewed(&self.state.user, &users) else {
