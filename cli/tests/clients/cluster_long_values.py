@@ -288,6 +288,20 @@ def a_drain_that_gives_up(context):
 
 
 @check(timeout=60, shards=(1,), only="fulmar")
+def the_senior_of_two_gives_up(context):
+    """Its keys don't fit the other node, which is no quorum by itself. It takes itself out, so that the other serves on."""
+    with Cluster(context, 2, replicas=0, max_memory="16MiB", eviction="noeviction", minority="refuse", drain_timeout=1) as cluster:
+        senior, junior = cluster.nodes
+        with senior.connect() as link:
+            for number in range(500):
+                link.call("SET", number, "v" * 60_000)
+        senior.signal(signal.SIGTERM)
+        require(senior.server.wait(context.patience(5)) == GAVE_UP_EXIT_CODE, "the loss is not reported")
+        cluster.wait_ready(10)
+        require(junior.call("FLUSHALL") == b"OK", "the junior takes no writes")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
 def a_second_signal(context):
     """The operator has asked for the loss, so it is logged, and the exit code stays 0."""
     with three_nodes(context) as cluster:

@@ -62,6 +62,7 @@ pub(super) struct Reasons {
 impl Reasons {
     fn are_urgent(&self) -> bool {
         !self.accused.is_empty()
+            || !self.removed.is_empty()
             || self.is_stale
             || self.is_healing
             || self.format_level.is_some()
@@ -202,7 +203,12 @@ impl Coordinator {
             return;
         }
         let since = *self.schedule.since.get_or_insert(self.now);
-        let due = self.due(&topology, since);
+        let wait_ms = if self.would_lose_all_keys(&topology, &reasons) {
+            self.config.rebuild_delay_ms
+        } else {
+            0
+        };
+        let due = self.due(&topology, since.plus_ms(wait_ms));
         if due > self.now {
             self.schedule.wake = Some(due);
             return;
@@ -225,6 +231,22 @@ impl Coordinator {
         } else {
             self.propose_moves(&topology, reasons.joiners);
         }
+    }
+
+    /// Whether no whole copy of a sole primary's keys would be left, although one may come back.
+    fn would_lose_all_keys(&self, topology: &Topology, reasons: &Reasons) -> bool {
+        let is_accused = |node| reasons.accused.iter().any(|one| one.id == node);
+        let Some(primary) = topology
+            .sole_primary()
+            .filter(|&primary| is_accused(primary) && !self.were_all_stopped())
+        else {
+            return false;
+        };
+        topology.whole_replicas().all(is_accused)
+            && topology
+                .whole_replicas()
+                .chain([primary])
+                .any(|node| reasons.removed.contains(&node))
     }
 
     fn propose_moves(&mut self, topology: &Arc<Topology>, joiners: Vec<Member>) {
@@ -284,6 +306,15 @@ impl Coordinator {
         };
         for member in topology.members() {
             self.accuse_if_dead(member, &mut reasons);
+        }
+        // The junior of two could not remove this node once it has stopped.
+        if self.requests.has_waited(now)
+            && reasons.accused.is_empty()
+            && !self.is_cluster_stopping()
+            && topology.members().len() > 1
+            && !topology.is_quorum(|id| id != self.me)
+        {
+            reasons.removed.push(self.me);
         }
         let joiners = self.requests.joiners(now);
         let new = joiners.filter(|joiner| topology.member(joiner.id).is_none());

@@ -116,7 +116,7 @@ impl Requests {
         self.is_let_go = true;
     }
 
-    fn has_waited(&self, now: Time) -> bool {
+    pub(super) fn has_waited(&self, now: Time) -> bool {
         self.leave_by.is_some_and(|end| now > end)
     }
 

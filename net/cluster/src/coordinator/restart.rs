@@ -161,7 +161,7 @@ impl Coordinator {
         members.iter().filter_map(of).collect()
     }
 
-    fn were_all_stopped(&self) -> bool {
+    pub(super) fn were_all_stopped(&self) -> bool {
         self.restart.knows_of_stop || !self.stopped().is_empty()
     }
 

@@ -42,7 +42,7 @@ pub struct Outcome {
 /// The new primary of an orphaned range is the sealed holder with the greatest (complete, term, primary
 /// in a branch, seq); among equals, the one with the fewest ranges. A copy that is being filled counts only if it is
 /// filled from the last term. Without any, a holder that did not answer in time takes over with whatever it has;
-/// without that, one that started empty in a branch (term 0). If all members have restarted or were stopped
+/// without that, one that started empty in a branch (term 0). If all members but standbys have restarted or were stopped
 /// together, it is the first holder that has restored the range. Else the range starts empty: on its restarted primary, or on the member with the fewest
 /// ranges.
 ///
@@ -54,7 +54,7 @@ pub fn successor<'a>(
 ) -> Outcome {
     let epoch = base.epoch().next();
     let members = next_members(base, change);
-    let mut candidates = Candidates::new(&members, change, positions);
+    let mut candidates = Candidates::new(base, &members, change, positions);
     let mut parts = base.to_parts();
     if let Some(table) = &change.table {
         parts.table.clone_from(table);
@@ -119,6 +119,7 @@ struct Candidate {
 
 impl Candidates {
     fn new<'a>(
+        base: &Topology,
         members: &[Member],
         change: &Change,
         positions: impl Iterator<Item = (NodeId, &'a Position)>,
@@ -138,7 +139,9 @@ impl Candidates {
             stopped: change.stopped.clone(),
             heir: None,
         };
-        let are_all_new = members.iter().all(|member| is_new(member.id));
+        let are_all_new = members
+            .iter()
+            .all(|member| is_new(member.id) || base.is_standby(member.id));
         candidates.restored.clone_from(&change.restored);
         (candidates.restored).retain(|node, _| are_all_new || change.stopped.contains(node));
         for (node, position) in positions {

@@ -69,7 +69,9 @@ impl Control<'_> {
     fn is_restart_of_all(&self, next: &Topology) -> bool {
         let (own, was_stopped) = (self.shared.own, self.restart.was_cluster_stopped);
         self.newest.as_ref().is_some_and(|before| {
-            let is_new = |member: &Member| !before.is_life_of(member.id, member.incarnation);
+            let is_new = |member: &Member| {
+                !before.is_life_of(member.id, member.incarnation) || before.is_standby(member.id)
+            };
             // This node may have missed the decision that admitted it.
             let first = before.epoch().next();
             let is_next = next.epoch() == first
