@@ -207,9 +207,14 @@ class Node:
         """The fields of a section of INFO."""
         return fields(self.call("INFO", section))
 
+    def call_cluster(self, *args):
+        """A subcommand of CLUSTER. In the layout `whole`, only the port for cluster clients shows the map."""
+        with Connection(self.client_port if "layout" in self.cluster.flags else self.port, 5.0, self.host) as link:
+            return link.call("CLUSTER", *args)
+
     def cluster_info(self):
         """The fields of CLUSTER INFO."""
-        return fields(self.call("CLUSTER", "INFO"))
+        return fields(self.call_cluster("INFO"))
 
     def status(self):
         """What `fulmar cluster status --json` prints."""
@@ -390,7 +395,7 @@ class Cluster:
 
     def map(self, ask=None):
         """A node's slot map, from CLUSTER SLOTS: [(first slot, last slot, primary, [replicas])]."""
-        entries = (ask or self.live()[0]).call("CLUSTER", "SLOTS")
+        entries = (ask or self.live()[0]).call_cluster("SLOTS")
         require(isinstance(entries, list), f"CLUSTER SLOTS: {entries}")
         return [(first, last, *self._places(places)) for first, last, *places in entries]
 
@@ -441,7 +446,8 @@ class Cluster:
         covered = sum(last + 1 - first for first, last, *_ in maps[0])
         if covered != SLOTS:
             return f"{covered} slots are served"
-        owners = min(self.count, len(live)) if owners is None else owners
+        if owners is None:
+            owners = 1 if self.flags.get("layout") == "whole" else min(self.count, len(live))
         copies = min(self.replicas if copies is None else copies, len(live) - 1)
         primaries = {primary for _, _, primary, _ in maps[0]}
         if len(primaries) != owners:

@@ -6,6 +6,7 @@ the most recent commands.
 """
 
 import collections
+import contextlib
 import random
 import sys
 
@@ -176,12 +177,12 @@ def near(want, got, how, queued=()):
     return want == got
 
 
-def run_rounds(context, protocol, seed, rounds):
-    """Random rounds; each sends a burst on one of three connections and compares."""
+def run_rounds(context, protocol, seed, rounds, ports=None):
+    """Random rounds; each sends a burst on one of three connections and compares. `ports`: of three nodes that run already."""
     generator = Generator(seed)
     total = 0
-    with (context.serve_referee() as referee, context.serve() as server):
-        sides = [[Connection(port) for _ in range(3)] for port in (referee.port, server.port)]
+    with (context.serve_referee() as referee, contextlib.nullcontext() if ports else context.serve() as server):
+        sides = [list(map(Connection, side)) for side in ([referee.port] * 3, ports or [server.port] * 3)]
         if protocol == 3:
             for connection in sides[0] + sides[1]:
                 connection.ok("HELLO", 3)

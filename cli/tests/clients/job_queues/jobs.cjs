@@ -9,7 +9,7 @@ const { createRequire } = require('module');
 
 const [folder, action, port, first, count] = process.argv.slice(2);
 const { FlowProducer, Queue, QueueEvents, Worker } = createRequire(`${folder}/`)('bullmq');
-const [NAME, options] = ['{jobs}', { connection: { host: '127.0.0.1', port: Number(port) } }];
+const [NAME, options] = [process.env.QUEUE ?? '{jobs}', { connection: { host: '127.0.0.1', port: Number(port) } }];
 
 async function work(job) {
     if (job.name === 'flaky' && job.attemptsMade === 0) throw new Error('once');

@@ -7,6 +7,8 @@
 import os
 import sys
 
+NAME = os.environ.get("QUEUE", "{jobs}")
+
 
 def announce(number):
     os.write(1, b"done %d\n" % number)
@@ -17,7 +19,7 @@ def celery(action, url, numbers):
     from celery import Celery
     app = Celery("jobs", broker=url, backend=url)
     # One of its scripts uses two keys, which a cluster must have on one node.
-    app.conf.broker_transport_options = {"global_keyprefix": "{jobs}"}
+    app.conf.broker_transport_options = {"global_keyprefix": NAME}
     task = app.task(name="announce")(announce)
     if action == "work":
         app.worker_main(["worker", "--pool=solo", "--without-mingle", "--without-gossip"])
@@ -30,7 +32,7 @@ def rq(action, url, numbers):
     from redis import Redis
     from rq import Queue, SimpleWorker
     # A job is moved between two lists with the queue's name, which a cluster must have on one node.
-    queue = Queue("{jobs}", connection=Redis.from_url(url, socket_timeout=120))
+    queue = Queue(NAME, connection=Redis.from_url(url, socket_timeout=120))
     if action == "work":
         SimpleWorker([queue], connection=queue.connection).work(logging_level="WARNING")
         return

@@ -12,7 +12,7 @@ import sys
 import time
 
 from checks import check
-from cluster import Cluster, slot_of
+from cluster import Cluster, Node, slot_of
 from cluster_clients import npm_folder, run_tool
 from harness import CheckFailed, Server, Skip, require, wait_until
 
@@ -49,10 +49,11 @@ class Library:
         except CheckFailed as error:
             raise CheckFailed(f"{error}, only {len(self.done())}:\n{self.worker.log_tail()}") from None
 
-    def finish(self):
-        """Each job must have been done once."""
-        self.wait_for(self.count)
-        require(set(self.done().values()) == {1}, f"{self.name} has repeated {self.done().most_common(3)}")
+    def finish(self, spoiled_max):
+        """Each job must have been done once, but for so many."""
+        self.wait_for(self.count - spoiled_max)
+        done = self.done()
+        require(done.total() - len(done) <= spoiled_max, f"{self.name} has repeated {done.most_common(3)}")
 
 
 def libraries(names, ports):
@@ -62,14 +63,14 @@ def libraries(names, ports):
 
 
 @contextlib.contextmanager
-def adding(queues, count):
+def adding(queues, count, spoiled_max=0):
     """Gives each queue jobs meanwhile, and then waits until they are done."""
     with concurrent.futures.ThreadPoolExecutor(len(queues)) as pool:
         results = pool.map(lambda one: one.add(count), queues)
         yield
         list(results)
     for one in queues:
-        one.finish()
+        one.finish(spoiled_max)
 
 
 @check(timeout=120, shards=(2,), dispatch=("borrow",))
@@ -126,3 +127,31 @@ def when_a_node_is_killed(context):
             if max(lost, repeated) > KILLED_JOBS // 100:
                 missed.append(name)
     require(not missed, f"over 1 % of the jobs not done or repeated: {missed}")
+
+
+@check(timeout=400, shards=(2,), dispatch=("borrow",), only="fulmar")
+def without_hash_tags(context):
+    """In the layout `whole`, all four go on through drains of the primary, and through its kill."""
+    os.environ["QUEUE"] = "jobs"
+    with Cluster(context, 5, eviction=POLICY, layout="whole") as cluster:
+        # Their connections don't reconnect, so they use a node that stays. The most senior members are chosen as replicas.
+        junior = cluster.nodes[0].status()["members"][-1]
+        port = cluster.node_at(junior["host"], junior["port"]).port
+        queues = libraries(("bullmq", "celery", "rq", "sidekiq"), (port, port))
+
+        def replace_primary(stop):
+            primary, = cluster.owners()
+            require(primary.port != port, "the clients' node has become the primary")
+            stop(primary)
+            primary.start()
+            cluster.wait_ready(60)
+
+        count = 3_000 if context.long else 300
+        # A kill may take the last writes along.
+        for stops, spoiled_max in (([Node.terminate] * 2, 0), ([Node.kill], 6)):
+            before = queues[0].count
+            with adding(queues, count, spoiled_max):
+                for one in queues:
+                    one.wait_for(before + 2)
+                for stop in stops:
+                    replace_primary(stop)

@@ -1,6 +1,8 @@
 """What the Sentinel port tells, and real clients that follow it to a new master."""
 
 import contextlib
+import itertools
+import os
 import sys
 import time
 from pathlib import Path
@@ -17,8 +19,8 @@ ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
 
 
 @contextlib.contextmanager
-def three_sentinels(context):
-    with Cluster(context, 3, start=False) as cluster:
+def three_sentinels(context, **flags):
+    with Cluster(context, 3, start=False, **flags) as cluster:
         for node in cluster.nodes:
             node.flags["sentinel_port"] = node.port + 5
         cluster.start()
@@ -47,11 +49,11 @@ def the_port_is_a_sentinel(context):
         equal(ask(node, "ROLE"), [b"sentinel", [b"mymaster"]], "ROLE")
         equal(fields(ask(node, "HELLO", 2))["mode"], b"sentinel", "HELLO")
         host, port = master_of(cluster).address
-        for line in ("redis_mode:sentinel", f"master0:name=mymaster,status=ok,address={host}:{port},slaves=2,sentinels=3"):
+        for line in ("redis_mode:sentinel", f"master0:name=mymaster,status=ok,address={host}:{port},slaves=0,sentinels=3"):
             require(line in ask(node, "INFO").decode().splitlines(), f"INFO lacks {line}")
         equal((node.call("ROLE")[0], node.info("server")["redis_mode"]), (b"master", "cluster"), "the RESP port")
         require(ask(node, "SENTINEL", "CKQUORUM", "mymaster").startswith(b"OK 3 usable"), "no quorum")
-        equal(len(ask(node, "SENTINEL", "REPLICAS", "mymaster")), 2, "replicas")
+        equal(ask(node, "SENTINEL", "REPLICAS", "mymaster"), [], "no node of a spread cluster is a replica of all keys")
 
         def named():
             return {one["runid"]: int(one["port"]) for one in map(fields, ask(node, "SENTINEL", "SENTINELS", "mymaster"))}
@@ -90,23 +92,60 @@ def a_dead_master_is_flagged_and_announced(context):
                 time.sleep(0.01)
 
 
+@check(timeout=60, **ONCE)
+def replicas_are_replicas(context):
+    """In the layout `whole`, the one that is named says so, reads all keys and refuses writes. Its successor is announced."""
+    with three_sentinels(context, layout="whole") as cluster:
+        (_, _, primary, (replica,)), = cluster.map()
+        standby, = set(cluster.nodes) - {primary, replica}
+        equal(master_of(cluster), primary, "the master")
+        named, = map(fields, ask(standby, "SENTINEL", "REPLICAS", "mymaster"))
+        with primary.connect() as writer, Connection(int(named["port"])) as link:
+            for command in (("SELECT", 2), ("MSET", "a", 1, "b", 2, "c", 3), ("WAIT", 1, 10_000)):
+                writer.ok(*command)
+            equal(link.call("ROLE")[:4], [b"slave", primary.host.encode(), primary.port, b"connected"], "ROLE")
+            require(b"role:slave" in link.call("INFO"), "INFO names another role")
+            link.ok("SELECT", 2)
+            equal((link.call("MGET", "a", "b", "c"), link.call("DBSIZE")), ([b"1", b"2", b"3"], 3), "reads")
+            equal(link.call("EVAL", "return #redis.call('KEYS', '*')", 0), 3, "a script that reads")
+            equal(replica.info("cluster")["cluster_forwards_sent"], "0", "forwarded reads")
+            for write in (("SET", "a", 2), ("FLUSHALL",), ("BLPOP", "list", 1), ("EVAL", "return redis.call('DEL', 'a')", 0)):
+                require(str(reply := link.call(*write)).startswith("READONLY"), f"{write}: {reply}")
+        with Connection(standby.flags["sentinel_port"], 30) as listener:
+            listener.ok("SUBSCRIBE", "+slave")
+            primary.kill()
+            host, port = standby.host, standby.replica_port
+            equal(listener.reply()[2].decode(), f"slave {host}:{port} {host} {port} @ mymaster {replica.host} {replica.port}", "+slave")
+
+
 @check(timeout=120, **ONCE)
 def clients_outlive_their_master(context):
     """Five libraries write through a kill of the master and a rolling restart."""
+    run_clients(context, "spread")
+
+
+@check(timeout=120, **ONCE)
+def clients_read_at_replicas(context):
+    """The same in the layout `whole`, where they also read at a replica."""
+    os.environ["READ_AT_REPLICA"] = "1"
+    run_clients(context, "whole")
+
+
+def run_clients(context, layout):
     commands = {
         "redis-py": [sys.executable, f"{WRITER}.py"], "redis-rb": ["ruby", f"{WRITER}.rb"], "phpredis": ["php", f"{WRITER}.php"],
         "ioredis": ["node", f"{WRITER}.cjs", npm_folder(), "ioredis"], "node-redis": ["node", f"{WRITER}.cjs", npm_folder(), "redis"],
     }
-    with three_sentinels(context) as cluster, contextlib.ExitStack() as running:
+    with three_sentinels(context, layout=layout) as cluster, contextlib.ExitStack() as running:
         ports = [str(node.flags["sentinel_port"]) for node in cluster.nodes]
         writers = {name: Server.spawn([*command, *ports]) for name, command in commands.items()}
         for writer in writers.values():
             running.callback(writer.kill)
 
         def require_writes(when):
-            for name, writer in writers.items():
-                count = writer.output("stdout").count("wrote") + 3
-                wait_until(lambda writer=writer, count=count: writer.output("stdout").count("wrote") > count, 30, f"{name} writes {when}")
+            for (name, writer), word in itertools.product(writers.items(), ["wrote", "read"][:1 + (layout == "whole")]):
+                count = writer.output("stdout").count(word) + 3
+                wait_until(lambda w=writer, word=word, count=count: w.output("stdout").count(word) > count, 30, f"{name} {word} {when}")
 
         require_writes("at first")
         victim = master_of(cluster)

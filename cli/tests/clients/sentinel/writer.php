@@ -12,6 +12,11 @@ for ($turn = 0;; $turn++) {
             $client->connect($master[0], (int) $master[1]);
             echo ($count = $client->incr('phpredis')) ? "wrote $count\n" : '';
         }
+        foreach (getenv('READ_AT_REPLICA') ? ($sentinel->slaves('mymaster') ?: []) : [] as $replica) {
+            $client = new Redis();
+            $client->connect($replica['ip'], (int) $replica['port']);
+            echo $client->get('phpredis') ? "read\n" : '';
+        }
     } catch (RedisException $error) {
         fwrite(STDERR, $error->getMessage() . "\n");
     }
