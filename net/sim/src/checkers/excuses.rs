@@ -44,7 +44,7 @@ excuses! {
     PartialWrite: "differences.md", "A write on several nodes that is partly executed";
     LongReceipt: "cluster.md", "its reply is longer than 16 KiB";
     RefusedRepeat: "cluster.md", "may or may not have survived a failover, and its repetition is refused";
-LateWrite: "differences.md", "Such a write may still be executed after those of its client's next connection.";
+    LateWrite: "differences.md", "Such a write may still be executed after those of its client's next connection.";
     NoReceipts: "cluster.md", "Below format level 3 there are no receipts";
     BusyScript: "scripts.md", "commands that need its shards get `BUSY`";
     EndedScript: "scripts.md", "A script gets only one second if its server is stopping or a failover waits for its shards.";

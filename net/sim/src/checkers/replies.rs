@@ -157,8 +157,15 @@ fn has_several_slots(case: &Case) -> bool {
     (case.keys.as_ref()).is_none_or(|keys| keys.iter().map(slot).collect::<BTreeSet<_>>().len() > 1)
 }
 
-pub(crate) fn check_disconnection(timeline: &Timeline, machine: usize, opened_at: u64) -> Verdict {
-    require(timeline.stopped_at[machine] >= Some(opened_at), || {
-        format!("node {machine} runs, but has closed a connection")
-    })
+pub(crate) fn check_disconnection(
+    timeline: &Timeline,
+    machine: usize,
+    opened_at: u64,
+    is_at_replica: bool,
+) -> Verdict {
+    require(
+        timeline.stopped_at[machine] >= Some(opened_at)
+            || is_at_replica && timeline.was_spread_since(opened_at),
+        || format!("node {machine} runs, but has closed a connection"),
+    )
 }

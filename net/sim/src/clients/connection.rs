@@ -287,7 +287,12 @@ impl Connection {
             _ => {
                 tracing::debug!("is disconnected by {}", self.machine);
                 self.scene.judge("replies", |checkers, _| {
-                    replies::check_disconnection(&checkers.timeline, self.machine, self.opened_at)
+                    replies::check_disconnection(
+                        &checkers.timeline,
+                        self.machine,
+                        self.opened_at,
+                        self.port == Port::Replica,
+                    )
                 });
                 Poll::Ready(None)
             }

@@ -12,6 +12,13 @@ use crate::plan::FaultKind;
 use crate::plan::REPLICA_LAG_MS_MAX;
 
 impl Timeline {
+    /// Whether the layout was changed to `spread`, which ends the connections to whole replicas.
+    pub(crate) fn was_spread_since(&self, since: u64) -> bool {
+        self.periods_in(&(since..u64::MAX))
+            .flat_map(|period| &period.faults)
+            .any(|fault| matches!(fault, FaultKind::Layout(fulmar_cluster::Layout::Spread)))
+    }
+
     fn periods_in(&self, span: &Span<u64>) -> impl Iterator<Item = &Period> {
         self.periods.iter().filter(|period| period.overlaps(span))
     }
