@@ -30,20 +30,20 @@ pub(super) async fn move_and_add_up(client: &mut Client) -> Option<()> {
             let replica = client
                 .connect(Port::Replica)
                 .filter(|_| client.checkers().timeline.is_calm());
-            let began = client.now();
+
             connection.send(&commands);
             if let Some(mut replica) = replica {
                 for _ in 0..4 {
                     let Some(sum) = replica.call(add_up.clone()).await else {
                         break;
                     };
-                    judge(client, &sum, since, Some(began))?;
+                    judge(client, &sum, since, true)?;
                 }
             }
             let Some(replies) = connection.replies(commands.len()).await else {
                 break;
             };
-            judge(client, replies.last()?, since, None)?;
+            judge(client, replies.last()?, since, false)?;
         }
     }
     Some(())
@@ -83,7 +83,7 @@ fn step(client: &mut Client, name: &str) -> Vec<Command> {
 }
 
 /// `None` if the sum is wrong, so that the client begins again with other accounts.
-fn judge(client: &Client, sum: &Reply, since: u64, at_replica_since: Option<u64>) -> Option<()> {
+fn judge(client: &Client, sum: &Reply, since: u64, is_at_replica: bool) -> Option<()> {
     let &Reply::Integer(sum) = sum else {
         return Some(());
     };
@@ -97,21 +97,12 @@ fn judge(client: &Client, sum: &Reply, since: u64, at_replica_since: Option<u64>
             },
         );
         let was_reported = timeline.inexact_at.values().any(|&at| at >= since);
-        let may_be_behind = at_replica_since.is_some_and(|began| {
-            !timeline.is_calm()
-                || timeline.busy_us(&Case {
-                    span: began.saturating_sub(500_000)..now,
-                    ..case.clone()
-                }) > 100_000
-        });
+        let may_be_behind = is_at_replica && !timeline.is_calm();
         let holds = sum == 0
             || timeline.excuse(Excuse::InexactFailover, case, was_reported)
             || timeline.excuse(Excuse::CatchingUp, case, may_be_behind);
         require(holds, || {
-            format!(
-                "the accounts add up to {sum}; at a replica: {}",
-                at_replica_since.is_some()
-            )
+            format!("the accounts add up to {sum}; at a replica: {is_at_replica}")
         })
     });
     (sum == 0).then_some(())
