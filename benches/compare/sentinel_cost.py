@@ -16,6 +16,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from typing import Any, cast
 
 import peers
 import redis
@@ -34,6 +35,10 @@ def wait_for(condition: Callable[[], object]) -> None:
 
 def client(port: int) -> redis.Redis:
     return redis.Redis("127.0.0.1", port, socket_timeout=1, retry=redis.retry.Retry(redis.backoff.NoBackoff(), 0), protocol=2)
+
+
+def master_of(sentinel: redis.Redis) -> dict[str, Any]:
+    return cast(dict[str, Any], sentinel.sentinel_master("mymaster"))
 
 
 @contextlib.contextmanager
@@ -62,7 +67,7 @@ def deployment(binary: str, is_peer: bool, port: int) -> Iterator[tuple[list[Ser
                             "sentinel down-after-milliseconds mymaster 800\nsentinel failover-timeout mymaster 3000\n")
             stop_later(subprocess.Popen([binary, str(file), "--sentinel"], stdout=subprocess.DEVNULL))
         sentinel = client(port + 32)
-        wait_for(lambda: [sentinel.sentinel_master("mymaster")[field] for field in ("num-slaves", "num-other-sentinels")] == [1, 2])
+        wait_for(lambda: [master_of(sentinel)[field] for field in ("num-slaves", "num-other-sentinels")] == [1, 2])
         time.sleep(2 + random.random())
         yield servers[:2], sentinel
 
@@ -71,7 +76,7 @@ def failover_seconds(servers: list[Server], sentinel: redis.Redis) -> float:
     servers[0].process.kill()
     started = time.monotonic()
     servers[0].process.wait()
-    wait_for(lambda: client(sentinel.sentinel_master("mymaster")["port"]).set("key", 1))
+    wait_for(lambda: client(master_of(sentinel)["port"]).set("key", 1))
     return time.monotonic() - started
 
 

@@ -252,9 +252,9 @@ mod tests {
                     format_level: FormatLevel::new([1, 2, 3, 3][(cluster % 4) as usize])
                         .expect("it exists"),
                     layout: if cluster % 4 == 3 {
-                        Layout::Whole
+                        crate::Layout::Whole
                     } else {
-                        Layout::Spread
+                        crate::Layout::Spread
                     },
                     cluster: ClusterId(cluster),
                     epoch: Epoch(9),

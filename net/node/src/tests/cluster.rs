@@ -392,7 +392,7 @@ fn info_tells_what_is_served_and_heard() {
         "role:master\r\nconnected_slaves:1\r\nslave0:ip=10.0.0.3,port=7031,state=sync,ranges=3,",
         "# Cluster\r\ncluster_enabled:1\r\ncluster_id:00000000000000c1\r\n",
         "cluster_node_id:0000000000000001\r\n",
-        "cluster_epoch:7\r\ncluster_ready:1\r\ncluster_provisional:0\r\n",
+        "cluster_epoch:7\r\ncluster_layout:spread\r\ncluster_ready:1\r\ncluster_provisional:0\r\n",
         "cluster_members:3\r\ncluster_members_heard:2\r\n",
         "cluster_ranges_primary:5\r\ncluster_ranges_replica:0\r\n",
         "cluster_replica_port:7011\r\ncluster_port:7012\r\n",
