@@ -150,7 +150,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .with_all_shards()
         .ruled_like("cluster|failover")
         .docs(FULMAR, "O(1)", "Spreads the keys over all nodes, or gives all of them to one"),
-server(("cluster|rebalance", -2), Group::Cluster, CLUSTER_CHANGE,
+    server(("cluster|rebalance", -2), Group::Cluster, CLUSTER_CHANGE,
         |args| Ok(Command::Cluster(ClusterCommand::Rebalance { options: &args[2..] })))
         .syntax("[LIMIT count|CANCEL]")
         .ruled_like("cluster|failover")
