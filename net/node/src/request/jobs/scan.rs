@@ -19,7 +19,7 @@ use crate::dispatch::halt::{Attempt, Event};
 use crate::forward::forwards::{FORWARD_MS_MAX, Reply};
 use crate::forward::node_request::{NodeRequest, ScanRequest};
 use crate::request::{Client, Context, Job};
-use crate::wire::form::ReplyForm;
+use crate::wire::form::{ReplyForm, with_sink};
 use crate::wire::pending::Pending;
 
 struct Scan {
@@ -51,9 +51,28 @@ pub(crate) fn goes_by_ranges(args: &[&[u8]], view: &View) -> bool {
         || scan_cursor(args).and_then(RangeCursor::new).is_some()
 }
 
-pub(crate) fn begin(args: &[&[u8]], context: &Context<'_, '_>) -> Attempt<Box<dyn Job>> {
+fn start_of(args: &[&[u8]]) -> Attempt<RangeCursor> {
     let cursor = scan_cursor(args).ok_or(CommandError::InvalidCursor)?;
-    let start = RangeCursor::new(cursor).unwrap_or(RangeCursor::START);
+    Ok(RangeCursor::new(cursor).unwrap_or(RangeCursor::START))
+}
+
+/// Answers a SCAN so that its client asks for the same place again.
+pub(crate) fn reply_empty_page(
+    args: &[&[u8]],
+    form: ReplyForm,
+    context: &mut Context<'_, '_>,
+) -> Attempt {
+    let start = start_of(args)?;
+    with_sink(form, context.output.replies(), |reply| {
+        reply.array(2);
+        reply.bulk(start.number().to_string().as_bytes());
+        reply.array(0);
+    });
+    Ok(())
+}
+
+pub(crate) fn begin(args: &[&[u8]], context: &Context<'_, '_>) -> Attempt<Box<dyn Job>> {
+    let start = start_of(args)?;
     Ok(Box::new(Scan {
         options: Pending::of(&args[2..]),
         count: ScanOptions::parse(&args[2..], false)?

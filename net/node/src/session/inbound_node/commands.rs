@@ -7,7 +7,7 @@ use fulmar_cluster::Epoch;
 use fulmar_cluster::replication::WriteId;
 use fulmar_cluster::{Layout, Topology};
 use fulmar_commands::Transaction;
-use fulmar_commands::table::Scope;
+use fulmar_commands::table::{Merge, Scope};
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
     AS_USER, BLOCKED, Encoder, Forward, ForwardHead, ForwardStatus, Goodbye, MoreArguments,
@@ -534,7 +534,7 @@ impl InboundNodeSession {
         } = forwarded.head;
         let write_id = write_id.map(|(slot, sequence)| WriteId { slot, sequence });
         let (epoch, is_local, chains) = (Epoch(fence.epoch), options.is_local, &mut Vec::new());
-        let origin = Origin::Node { epoch, is_local };
+        let mut origin = Origin::Node { epoch, is_local };
         // Its sender may take this node for the sole primary already.
         let is_ahead = |topology: &Topology| {
             epoch > topology.epoch()
@@ -569,11 +569,25 @@ impl InboundNodeSession {
         let spec = request.spec;
         let is_for_sole_primary =
             spec.scope == Scope::AllShards && !is_local && !context.dispatcher.is_whole();
-        if is_for_sole_primary && epoch != context.dispatcher.epoch() {
-            return Err(fulmar_protocol::CommandError::TryAgain.into());
-        }
-        if !spec.is_on_data() || is_for_sole_primary {
+        if !spec.is_on_data() || is_for_sole_primary && epoch == context.dispatcher.epoch() {
             return Err(Halt::Return(ForwardStatus::Refused));
+        }
+        if is_for_sole_primary {
+            // The layout has changed since it was sent, and mostly no range has moved yet.
+            if spec.merge() == Some(Merge::Cursor) {
+                return scan::reply_empty_page(args, forwarded.form(), context);
+            }
+            if !context.dispatcher.view().is_some_and(|view| {
+                view.topology()
+                    .ranges()
+                    .all(|(_, copies)| copies.primary == view.own())
+            }) {
+                return Err(fulmar_protocol::CommandError::TryAgain.into());
+            }
+            origin = Origin::Node {
+                epoch,
+                is_local: true,
+            };
         }
         // Without a quorum the value could be outdated by any amount of time.
         if may_be_copied(spec.id, args.len())
