@@ -15,7 +15,7 @@
 //! dispatch          | one core's access to shards, scripts and other nodes; its wait table
 //! report            | INFO, metrics, overviews
 //! process  forward  | what the cores share; commands for other nodes
-//! push              | pub/sub, tracking, MONITOR
+//! push  cuts        | pub/sub, tracking, MONITOR; replication of all shards at one moment
 //! client            | a client's state, its entry in CLIENT LIST, its mailbox
 //! cluster           | the topology as all threads see it
 //! script  snapshots | known scripts and their interpreters; the state of saving and loading
@@ -38,6 +38,7 @@ mod config;
 mod connection;
 mod control;
 mod core;
+mod cuts;
 mod dispatch;
 mod forward;
 pub mod host;

@@ -1,4 +1,4 @@
-//! A core's part in [cuts](crate::link::cuts).
+//! A core's part in [cuts](crate::cuts).
 
 use fulmar_cluster::ShardIndex;
 use fulmar_shard::{Access, Bug, Shard};
@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::Dispatcher;
 use super::time_slice::SLICE_US;
-use crate::link::cuts::Pressure;
+use crate::cuts::Pressure;
 use crate::locks::lock;
 use crate::shards::token::Tokens;
 

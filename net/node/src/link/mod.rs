@@ -8,7 +8,6 @@
 //! ```
 
 pub(crate) mod connection_generations;
-pub(crate) mod cuts;
 pub(crate) mod detour_report;
 pub(crate) mod greeting;
 pub(crate) mod links;

@@ -127,7 +127,7 @@ fn send_batches(
 }
 
 /// Appends the next batch for a follower's core; false if there is none.
-pub(super) fn encode_batch(
+pub(crate) fn encode_batch(
     to: Address,
     replication: &mut Replication,
     store: &ShardStore<'_>,

@@ -7,7 +7,7 @@ use fulmar_shard::{Now, Shard};
 
 use super::RemoteNodes;
 use crate::cluster::shared::Shared;
-use crate::link::cuts::OutgoingCuts;
+use crate::cuts::OutgoingCuts;
 use crate::link::links::Links;
 use crate::link::replicate::replicate;
 

@@ -7,7 +7,7 @@ use fulmar_cluster::replication::{
 use fulmar_protocol::node::Goodbye;
 
 use super::{InboundNodeSession, Phase};
-use crate::link::cuts::ArrivingCut;
+use crate::cuts::ArrivingCut;
 use crate::link::greeting::AuthenticatedNode;
 use crate::link::replicate::apply_batch;
 use crate::request::Context;
