@@ -61,12 +61,18 @@ impl Client {
         {
             context.require_no_pending()?;
             let needs_all_ranges = spec.is_on_data() && self.sees_one_server(context.dispatcher);
-            let whole_in = needs_all_ranges.then(|| context.dispatcher.epoch());
+            if needs_all_ranges {
+                let mask = ShardMask::first(context.tokens.shards_count());
+                context.take(&mask)?;
+                if !self.can_read_all(spec, &mask, context) {
+                    return Err(Event::Cluster.into());
+                }
+            }
             self.begin(
                 Box::new(Slices {
                     sliced,
                     us: 0,
-                    whole_in,
+                    needs_all_ranges,
                 }),
                 request.form,
             );
@@ -350,6 +356,20 @@ impl Client {
 
     fn sees_one_server(&self, dispatcher: &Dispatcher<'_>) -> bool {
         dispatcher.is_whole() && !self.mode().is_cluster_aware
+    }
+
+    /// Whether the held shards serve all keys to this client.
+    pub(super) fn can_read_all(
+        &self,
+        spec: &CommandSpec,
+        mask: &ShardMask,
+        context: &mut Context<'_, '_>,
+    ) -> bool {
+        let access = spec.access(self.mode().reads_replicas);
+        context.dispatcher.is_whole()
+            && mask
+                .iter()
+                .all(|shard| context.tokens.shard(shard).can_serve_all(access))
     }
 
     /// Checks that the held shards serve the keys of a request or its queue.

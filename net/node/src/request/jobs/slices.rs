@@ -1,6 +1,5 @@
 //! Commands on many keys, which are executed a slice per turn so that other clients don't wait for them.
 
-use fulmar_cluster::Epoch;
 use fulmar_commands::SlicedCommand;
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Access, Outcome};
@@ -15,8 +14,8 @@ pub(crate) struct Slices {
     pub(crate) sliced: Box<SlicedCommand>,
     /// The time that the slices so far have taken.
     pub(crate) us: u64,
-    /// The epoch in which it has begun, if it counts on finding all keys at this node.
-    pub(crate) whole_in: Option<Epoch>,
+    /// It counts on finding all keys at this node, and begins again if they leave.
+    pub(crate) needs_all_ranges: bool,
 }
 
 impl Job for Slices {
@@ -29,7 +28,7 @@ impl Job for Slices {
         let Self {
             sliced,
             us,
-            whole_in,
+            needs_all_ranges,
         } = self;
         let mask = sliced.shards_needed(context.dispatcher.placement());
         if !context.try_take(&mask) {
@@ -45,23 +44,15 @@ impl Job for Slices {
         {
             return Err(Event::Memory.into());
         }
-        let (spec, dispatcher) = (sliced.spec(), &mut *context.dispatcher);
-        let access = spec.access(client.mode().reads_replicas);
-        if let Some(epoch) = whole_in.filter(|_| !sliced.is_begun())
-            && !(dispatcher.is_whole()
-                && mask
-                    .iter()
-                    .all(|shard| context.tokens.shard(shard).can_serve_all(access)))
-        {
-            if epoch == dispatcher.epoch() {
-                return Err(Event::Cluster.into());
-            }
+        let spec = sliced.spec();
+        if *needs_all_ranges && !sliced.is_begun() && !client.can_read_all(spec, &mask, context) {
             client.begin(
                 Retry::new(spec, Pending::of(&sliced.args()), Event::Turn),
                 form,
             );
             return Ok(());
         }
+        let dispatcher = &mut *context.dispatcher;
         if mask
             .iter()
             .any(|shard| context.tokens.shard(shard).has_locks())
