@@ -4,7 +4,7 @@ from checks import check
 from cluster import Cluster
 from harness import require, wait_until
 from redis_py import equal
-from resp import encode
+from resp import Connection, encode
 
 NAMES = [b"name:%d" % number for number in range(3_000)]
 
@@ -93,3 +93,17 @@ def a_job_is_stored_before_its_push(context):
         early = worker.ok("BLPOP", queue, 0.1)
         cluster.nodes[1].resume()
         equal([early, [link.reply() for _ in range(5)][-1]], [None, [1, 1, 1]], "the worker's pop, and EXEC")
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def keys_while_ranges_move(context):
+    """KEYS has each key once, also those of a range that takes several pages."""
+    names = sorted(NAMES + [b"{tag}%d" % number for number in range(12_000)])
+    with Cluster(context, 3) as cluster, cluster.nodes[0].connect() as link:
+        link.ok("MSET", *(word for name in names for word in (name, 1)))
+        for node in cluster.nodes * 2:
+            with Connection(node.replica_port) as replica:
+                replica.call("CLUSTER", "FAILOVER")
+            for _ in range(5):
+                found = sorted(link.ok("KEYS", "*"))
+                require(found == names, f"{len(found)} keys, {len(set(found))} different ones, of {len(names)}")

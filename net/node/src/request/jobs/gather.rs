@@ -141,6 +141,18 @@ impl Client {
                 return super::scan::begin(request.argv.args, context)
                     .map(|job| self.begin(job, request.form));
             }
+            CommandId::KEYS
+                if context
+                    .dispatcher
+                    .view()
+                    .is_some_and(|view| super::scan::has_range_scans(view)) =>
+            {
+                self.begin(
+                    super::scan::begin_keys(request.argv.args[1], context),
+                    request.form,
+                );
+                return Ok(());
+            }
             CommandId::WATCH => {
                 let keys = &request.argv.args[1..];
                 let places = self.transaction.watch_foreign(keys)?;

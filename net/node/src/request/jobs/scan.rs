@@ -1,9 +1,9 @@
-//! A plain client's SCAN in a cluster.
+//! A plain client's SCAN in a cluster, and its KEYS, which is a SCAN to the end.
 //!
 //! A call first asks the primary of the cursor's range. If that range ends, it asks all nodes at once for their next ranges,
 //! since these may be nearly empty. The next cursor is the lowest at which a node has stopped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fulmar_cluster::{FormatLevel, Range, RangeSet, Time};
 use fulmar_commands::table::CommandId;
@@ -38,6 +38,13 @@ struct Scan {
     deadline: Time,
 }
 
+struct Keys {
+    page: Scan,
+    found: KeyList,
+    /// Those of the range in which the last page has ended. The next may repeat them.
+    last: BTreeSet<Box<[u8]>>,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Round {
     None,
@@ -45,10 +52,13 @@ enum Round {
     AllNodes,
 }
 
+pub(super) fn has_range_scans(view: &View) -> bool {
+    view.topology().format_level() >= FormatLevel::RECEIPTS
+}
+
 /// Whether a SCAN goes by ranges. Below format level 3 it goes by members.
 pub(crate) fn goes_by_ranges(args: &[&[u8]], view: &View) -> bool {
-    view.topology().format_level() >= FormatLevel::RECEIPTS
-        || scan_cursor(args).and_then(RangeCursor::new).is_some()
+    has_range_scans(view) || scan_cursor(args).and_then(RangeCursor::new).is_some()
 }
 
 fn start_of(args: &[&[u8]]) -> Attempt<RangeCursor> {
@@ -73,20 +83,29 @@ pub(crate) fn reply_empty_page(
 
 pub(crate) fn begin(args: &[&[u8]], context: &Context<'_, '_>) -> Attempt<Box<dyn Job>> {
     let start = start_of(args)?;
-    Ok(Box::new(Scan {
-        options: Pending::of(&args[2..]),
-        count: ScanOptions::parse(&args[2..], false)?
-            .count
-            .min(SCAN_COUNT_MAX),
+    let count = ScanOptions::parse(&args[2..], false)?
+        .count
+        .min(SCAN_COUNT_MAX);
+    Ok(Box::new(Scan::new(
+        Pending::of(&args[2..]),
+        count,
         start,
-        reached: None,
-        parts: BTreeMap::new(),
-        own: None,
-        round: Round::None,
+        context.waits_since(),
+    )))
+}
+
+pub(super) fn begin_keys(pattern: &[u8], context: &Context<'_, '_>) -> Box<dyn Job> {
+    let options = Pending::of(&[b"MATCH", pattern]);
+    Box::new(Keys {
+        page: Scan::new(
+            options,
+            SCAN_COUNT_MAX,
+            RangeCursor::START,
+            context.waits_since(),
+        ),
         found: KeyList::default(),
-        error: None,
-        deadline: context.waits_since().plus_ms(FORWARD_MS_MAX),
-    }))
+        last: BTreeSet::new(),
+    })
 }
 
 /// Executes one node's share, and returns a reply like SCAN's.
@@ -126,22 +145,8 @@ impl Job for Scan {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        match self.advance(client, context) {
-            Err(halt) if halt == Event::Cluster.into() && context.now() >= self.deadline => {
-                return Err(CommandError::TryAgain.into());
-            }
-            advanced => advanced?,
-        }
-        // What other nodes have found behind the cursor comes again.
         let mut keys = KeyList::default();
-        let is_passed = |key: &&[u8]| {
-            self.reached
-                .is_none_or(|reached| Range::of(key) <= reached.range())
-        };
-        self.found
-            .iter()
-            .filter(is_passed)
-            .for_each(|key| keys.push(key));
+        self.page(client, context)?.for_each(|key| keys.push(key));
         let next = self.reached.map_or(0, RangeCursor::number);
         context.reply(CommandId::SCAN, form, |sink| {
             ScanOptions::reply(next, &keys, sink);
@@ -162,7 +167,92 @@ impl Job for Scan {
     }
 }
 
+impl Job for Keys {
+    fn step(
+        &mut self,
+        client: &mut Client,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let mut keys: Vec<Box<[u8]>> = self
+            .page
+            .page(client, context)?
+            .filter(|&key| !self.last.contains(key))
+            .map(Box::from)
+            .collect();
+        keys.sort_unstable();
+        keys.dedup();
+        keys.iter().for_each(|key| self.found.push(key));
+        let Some(next) = self.page.reached else {
+            context.reply(CommandId::KEYS, form, |sink| {
+                sink.array(self.found.count());
+                self.found.iter().for_each(|key| sink.bulk(key));
+            });
+            return Ok(());
+        };
+        if next.range() != self.page.start.range() {
+            self.last.clear();
+        }
+        self.last.extend(
+            keys.into_iter()
+                .filter(|key| Range::of(key) == next.range()),
+        );
+        self.page = Scan::new(
+            std::mem::take(&mut self.page.options),
+            SCAN_COUNT_MAX,
+            next,
+            context.now(),
+        );
+        Err(Event::Step.into())
+    }
+
+    fn handle_reply(&mut self, part: usize, reply: Reply) {
+        self.page.handle_reply(part, reply);
+    }
+
+    fn heap_bytes(&self) -> usize {
+        let key_bytes = self
+            .last
+            .first()
+            .map_or(0, |key| 2 * size_of_val(key) + key.len());
+        self.page.heap_bytes() + self.found.heap_bytes() + self.last.len() * key_bytes
+    }
+}
+
 impl Scan {
+    fn new(options: Pending, count: usize, start: RangeCursor, since: Time) -> Self {
+        Self {
+            options,
+            count,
+            start,
+            reached: None,
+            parts: BTreeMap::new(),
+            own: None,
+            round: Round::None,
+            found: KeyList::default(),
+            error: None,
+            deadline: since.plus_ms(FORWARD_MS_MAX),
+        }
+    }
+
+    /// Its keys, once all nodes have answered. What they have found behind the next cursor is left out, since it comes again.
+    fn page(
+        &mut self,
+        client: &Client,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt<impl Iterator<Item = &[u8]> + use<'_>> {
+        match self.advance(client, context) {
+            Err(halt) if halt == Event::Cluster.into() && context.now() >= self.deadline => {
+                return Err(CommandError::TryAgain.into());
+            }
+            advanced => advanced?,
+        }
+        Ok(self.found.iter().filter(|key| {
+            self.reached
+                .is_none_or(|reached| Range::of(key) <= reached.range())
+        }))
+    }
+
     fn advance(&mut self, client: &Client, context: &mut Context<'_, '_>) -> Attempt {
         loop {
             let nodes = context
