@@ -25,6 +25,7 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::Attempt;
 use crate::dispatch::held_shards::HeldShards;
 use crate::dispatch::receipts::DueReceipt;
+use crate::forward::gather::SELECT;
 use crate::host::Socket;
 use crate::host::socket::ClientAddress;
 use crate::shards::token::Tokens;
@@ -252,7 +253,7 @@ impl Client {
         // In a spread cluster it would read a part of the keys, or write to another database than it means.
         if self.checks.is_whole
             && !dispatcher.process().is_whole()
-            && (self.is_read_only() || self.transaction.any_queued(|spec, _| spec.name == "select"))
+            && (self.is_read_only() || self.transaction.any_queued(|spec, _| spec.id == SELECT))
         {
             return false;
         }

@@ -60,7 +60,8 @@ impl Client {
             && let Some(sliced) = SlicedCommand::begin(spec, args)
         {
             context.require_no_pending()?;
-            let needs_all_ranges = spec.is_on_data() && self.sees_one_server(context.dispatcher);
+            let needs_all_ranges =
+                spec.is_on_data() && self.state.sees_one_server(context.dispatcher.is_whole());
             if needs_all_ranges {
                 let mask = ShardMask::first(context.tokens.shards_count());
                 context.take(&mask)?;
@@ -354,10 +355,6 @@ impl Client {
         }
     }
 
-    fn sees_one_server(&self, dispatcher: &Dispatcher<'_>) -> bool {
-        dispatcher.is_whole() && !self.mode().is_cluster_aware
-    }
-
     /// Whether the held shards serve all keys to this client.
     pub(super) fn can_read_all(
         &self,
@@ -366,10 +363,7 @@ impl Client {
         context: &mut Context<'_, '_>,
     ) -> bool {
         let access = spec.access(self.mode().reads_replicas);
-        context.dispatcher.is_whole()
-            && mask
-                .iter()
-                .all(|shard| context.tokens.shard(shard).can_serve_all(access))
+        context.dispatcher.is_whole() && can_serve_all(mask, access, context.tokens)
     }
 
     /// Checks that the held shards serve the keys of a request or its queue.
@@ -396,7 +390,7 @@ impl Client {
             return Ok(());
         }
         let guard = is_exec.then(|| self.transaction.guard_owner()).flatten();
-        let needs_all_ranges = self.sees_one_server(dispatcher);
+        let needs_all_ranges = self.state.sees_one_server(dispatcher.is_whole());
         let mut check = |spec: &'static CommandSpec, args: &[&[u8]], allows_stale| {
             // It may write to any range. But two that have reservations must not wait for each other.
             if spec.is_write()
@@ -418,9 +412,7 @@ impl Client {
             };
             match needs_all_ranges
                 && may_use_any()
-                && !mask
-                    .iter()
-                    .all(|shard| context.tokens.shard(shard).can_serve_all(access.0))
+                && !can_serve_all(mask, access.0, context.tokens)
             {
                 true => Err(Event::Cluster.into()),
                 false => Ok(()),
@@ -541,6 +533,11 @@ impl Client {
         };
         request.spec.may_take_steps && (self.waiter.is_some() || is_large())
     }
+}
+
+fn can_serve_all(mask: &ShardMask, access: fulmar_shard::Access, tokens: &mut Tokens<'_>) -> bool {
+    mask.iter()
+        .all(|shard| tokens.shard(shard).can_serve_all(access))
 }
 
 /// The shards that a request needs.
