@@ -100,9 +100,13 @@ impl Settings {
                 "needs --format-level 3 or higher",
             ));
         }
-        if layout == Layout::Whole && self.databases > Some(WHOLE_DATABASES_COUNT) {
+        if layout == Layout::Whole
+            && self
+                .databases
+                .is_some_and(|count| count != WHOLE_DATABASES_COUNT)
+        {
             return Err(ClusterSettingsError::Layout(
-                "has 16 databases; lower --databases",
+                "always has 16 databases; remove --databases",
             ));
         }
         let weight = self.weight.unwrap_or(1);
