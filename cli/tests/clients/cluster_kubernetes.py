@@ -130,6 +130,15 @@ def chart(context):
         live_through(site, Release(site, {"settings": SMALL}, {}, zones=["", "", ""]))
 
 
+@check(timeout=150, **ONCE)
+def chart_with_whole_copies(context):
+    """The same in the layout `whole`."""
+    with Site(context) as site:
+        release = Release(site, {"settings": SMALL, "layout": "whole"}, {}, zones=["", "", ""])
+        live_through(site, release)
+        equal(call_all(release.pods[1], [("MOVE", KEYS[0], 1)]), [1], "MOVE")
+
+
 @check(timeout=90, **ONCE)
 def chart_update_beside_a_dead_pod(context):
     """Under the policy Parallel, an update begins although another pod is not ready. The drain must save the only copies."""
