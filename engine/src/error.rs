@@ -23,6 +23,9 @@ pub enum StoreError {
     /// The collection has `Config::elements_max` elements. Normal; nothing changed.
     #[error("the collection has as many elements as the limit allows")]
     TooManyElements,
+    /// The key is new, and its database is [closed](crate::Cache::close_other_databases). Normal; nothing changed.
+    #[error("the database takes no new keys")]
+    DatabaseClosed,
 }
 
 /// Why a counter wasn't changed.

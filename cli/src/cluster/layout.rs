@@ -37,7 +37,7 @@ pub(super) fn run(mut node: Node, layout: Layout, waits: bool) -> Result<Ending,
             eprintln!("fulmar: the change was not decided in time; see `fulmar cluster status`");
             return Ok(Ending::Unwell);
         }
-        node.ask::<()>(&["LAYOUT", layout.name()])?;
+        node.ask::<()>(&["LAYOUT", layout.name(), "FORCE"])?;
         sleep(ROUND_GAP);
     }
     println!("the layout is {layout}");

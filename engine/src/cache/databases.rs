@@ -20,6 +20,15 @@ impl Cache {
         self.index.deadlines_count(database, self.wheel.count())
     }
 
+    /// Makes all databases but the first refuse new keys, or ends that.
+    pub fn close_other_databases(&mut self, are_closed: bool) {
+        self.open_range_max = if are_closed {
+            Database(1).range(0) - 1
+        } else {
+            u16::MAX
+        };
+    }
+
     /// Swaps the items of two databases. O(databases), plus the cost of a lower limit, since one of them may need its
     /// ranges allocated.
     pub fn swap_databases(&mut self, one: Database, two: Database) {

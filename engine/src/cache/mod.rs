@@ -125,6 +125,8 @@ pub struct Cache {
     /// Flushed databases whose items are being removed, in order, and the cursor in the first.
     flushed: Vec<Database>,
     flushed_cursor: u64,
+    /// Ranges with a higher number take no new keys.
+    open_range_max: u16,
     evacuation: Option<Evacuation>,
     /// The version that is given next.
     next_version: Version,
@@ -194,6 +196,7 @@ impl Cache {
             stamps_collections: false,
             flushed: Vec::new(),
             flushed_cursor: 0,
+            open_range_max: u16::MAX,
             evacuation: None,
             next_version: config.first_version,
             evictions_to_look: [0; CLASSES_COUNT],

@@ -296,6 +296,10 @@ impl Cache {
     fn enter_index(&mut self, key: &Key<'_>, handle: Handle) -> Result<(), StoreError> {
         let items = Self::indexed(&self.config);
         let (range, hash) = (key.range(), key.hash());
+        if range > self.open_range_max {
+            self.free_item(handle, self.slab.meta(handle));
+            return Err(StoreError::DatabaseClosed);
+        }
         let entered = self
             .index
             .insert(&mut self.slab, range, hash, handle, &items);

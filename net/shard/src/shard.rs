@@ -47,6 +47,8 @@ pub struct Shard {
     pub(crate) fit: Fit,
     /// All writes are paused, since the cluster is about to stop.
     is_frozen: bool,
+    /// The layout `spread` is proposed until then, so only database 0 takes keys.
+    pub(crate) spreads_until: Option<fulmar_cluster::Time>,
     /// Ranges whose writes are paused until they are handed over.
     paused_writes: RangeSet,
     /// Those of them that their successors may have taken over, so that reads wait too.
@@ -118,6 +120,7 @@ impl Shard {
             staged: Vec::new(),
             fit: Fit::default(),
             is_frozen: false,
+            spreads_until: None,
             paused_writes: RangeSet::EMPTY,
             paused_reads: RangeSet::EMPTY,
             reservations: Reservations::default(),
@@ -344,6 +347,13 @@ impl Shard {
             self.begin_command(now);
             self.flush(Some(Database::FIRST), now);
             self.emit(|| Change::AllShards, now);
+        }
+        if self
+            .spreads_until
+            .is_some_and(|until| until < now.cluster_time())
+            && self.is_whole()
+        {
+            self.expect_spread(None);
         }
         self.drop_idle_transfers(now.time);
         self.cache.tick(now.time);

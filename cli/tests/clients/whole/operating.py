@@ -204,3 +204,18 @@ def what_cannot_work_is_refused(context):
             for link, command in ((writer, "EXEC"), (reader, "DBSIZE")):
                 with contextlib.suppress(Closed, ConnectionError):
                     require(False, f"{command} is answered with {link.call(command)}")
+
+
+@check(timeout=60, **ONCE)
+def no_key_is_stranded_by_a_change(context):
+    """Writes that follow the request at once come before the decision."""
+    with Cluster(context, 3, layout="whole") as cluster, cluster.owners()[0].connect() as link:
+        link.ok("SET", "key", 1)
+        link.ok("SELECT", 1)
+        commands = [("CLUSTER", "LAYOUT", "SPREAD"), ("SET", "a", 1), ("RPUSH", "b", 1), ("SELECT", 0), ("MOVE", "key", 1), ("SWAPDB", 0, 1), ("GET", "key")]
+        link.send(b"".join(encode(*command) for command in commands))
+        equal([str(link.reply()).startswith("ERR") for _ in commands], [False, True, True, False, True, True, False], "which are refused")
+        require("FORCE" in link.call("CLUSTER", "LAYOUT", "WHOLE"), "nobody has checked that the keys fit")
+        for layout in ("spread", "whole"):
+            cluster.operator("layout", layout, timeout=60)
+        wait_until(lambda: link.call("MOVE", "key", 1) == 1, 5, "the databases are open again")

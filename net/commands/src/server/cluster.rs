@@ -144,9 +144,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("cluster|plain", 2), Group::Cluster, ALWAYS_FAST, |_| Ok(Command::Cluster(ClusterCommand::Plain)))
         .ruled_like("cluster|keyslot")
         .docs(FULMAR, "O(1)", "Lets this connection use any key at this node"),
-    server(("cluster|layout", 3), Group::Cluster, CLUSTER_CHANGE,
-        |args| Ok(Command::Cluster(ClusterCommand::Layout(Layout::named(args[2]).ok_or(CommandError::Syntax)?))))
-        .syntax("(SPREAD|WHOLE)")
+    server(("cluster|layout", -3), Group::Cluster, CLUSTER_CHANGE, |args| Ok(Command::Cluster(ClusterCommand::Layout(layout(&args[2..])?))))
+        .syntax("(SPREAD|WHOLE) [FORCE]")
         .with_all_shards()
         .ruled_like("cluster|failover")
         .docs(FULMAR, "O(1)", "Spreads the keys over all nodes, or gives all of them to one"),
@@ -201,4 +200,16 @@ fn wait<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
         replicas,
         timeout_ms: u64::try_from(timeout_ms).map_err(|_| CommandError::TimeoutNegative)?,
     })
+}
+
+/// One node can't tell whether the keys of all will fit.
+fn layout(args: &[&[u8]]) -> Result<Layout, CommandError> {
+    match (Layout::named(args[0]), &args[1..]) {
+        (Some(Layout::Whole), []) => Err(CommandError::Other(
+            "keys that don't fit one node would be evicted; use `fulmar cluster layout whole`, which checks that, or add FORCE",
+        )),
+        (Some(layout), []) => Ok(layout),
+        (Some(layout), [word]) if word.eq_ignore_ascii_case(b"FORCE") => Ok(layout),
+        _ => Err(CommandError::Syntax),
+    }
 }

@@ -231,7 +231,7 @@ pub enum ClusterCommand<'a> {
     Plain,
     /// CLUSTER ADOPT
     Adopt,
-    /// CLUSTER LAYOUT SPREAD|WHOLE
+    /// CLUSTER LAYOUT SPREAD|WHOLE \[FORCE\]
     Layout(fulmar_cluster::Layout),
     /// CLUSTER REBALANCE \[LIMIT count | CANCEL\]
     Rebalance { options: &'a [&'a [u8]] },

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU16;
 
+use fulmar_cluster::coordinator::timing::OPERATOR_REQUEST_MS;
 use fulmar_cluster::message::Moves;
 use fulmar_cluster::replication::{Lag, Unsaved};
 use fulmar_cluster::{FormatLevel, Layout};
@@ -97,6 +98,13 @@ impl NodeHandle<'_, '_> {
                     "ERR database {number} has keys, and a spread cluster has only database 0"
                 )));
             }
+            // A proposal that is made in the last moment still has to be decided.
+            let until = self
+                .dispatcher
+                .now()
+                .cluster_time()
+                .plus_ms(2 * OPERATOR_REQUEST_MS);
+            self.change_shards(|shard| shard.expect_spread(Some(until)));
         }
         self.submit(AdminRequest::Layout(layout))
     }

@@ -28,9 +28,7 @@ impl Client {
             return Err(CommandError::Loading.into());
         }
         if self.checks.has_lost_database && (spec.is_on_data() || spec.id == CommandId::EXEC) {
-            return Err(
-                CommandError::Other("the cluster is spread now, and has only database 0").into(),
-            );
+            return Err(CommandError::DatabaseClosed.into());
         }
         match self.checks.is_paused && self.is_held_up(spec, args, context.dispatcher) {
             true => Err(Event::Tick.into()),

@@ -108,6 +108,8 @@ pub enum CommandError {
     /// A cluster has one database.
     #[error("ERR {0} is not allowed in cluster mode")]
     OneDatabase(&'static str),
+    #[error("ERR the cluster is spread now, and has only database 0")]
+    DatabaseClosed,
     #[error("ERR Protocol version is not an integer or out of range")]
     HelloVersionNotAnInteger,
     #[error("NOPROTO unsupported protocol version")]

@@ -314,10 +314,12 @@ impl Shard {
         }
         self.depose_locks(topology, now);
         self.drop_labels(topology);
+        let was_sole_primary = self.is_whole() && !self.has_other_primary();
         let roles: Vec<Role> = Range::all().map(|range| role(self, range)).collect();
         self.replicate(now, |replication, store| {
             replication.handle_topology(topology, store);
         });
+        self.reopen_databases(was_sole_primary);
         for (range, before) in Range::all().zip(roles) {
             if before != role(self, range) && matches!(before, Role::Primary | Role::Replica) {
                 self.emit(|| Change::Range(range), now);

@@ -11,6 +11,7 @@ pub(crate) fn store(error: StoreError) -> CommandError {
         StoreError::ValueTooLong => CommandError::ValueTooLong,
         StoreError::WrongType => CommandError::WrongType,
         StoreError::TooManyElements => CommandError::TooManyElements,
+        StoreError::DatabaseClosed => CommandError::DatabaseClosed,
         // All other errors mean that there is no memory.
         _ => CommandError::OutOfMemory,
     }

@@ -292,7 +292,9 @@ impl Keyspace<'_> {
         let mut databases = self.shards.at(0).databases();
         for index in 0..self.shards.count() {
             let shard = self.shards.at(index);
-            databases.is_spread |= shard.databases().is_spread || shard.has_other_primary();
+            databases.is_spread |= shard.databases().is_spread
+                || shard.has_other_primary()
+                || shard.spreads_until.is_some();
         }
         let both = [
             databases.find_other(one, "SWAPDB")?,

@@ -1,7 +1,7 @@
 //! A shard in the layout `whole`, where it has the same role for all its ranges, and several databases.
 
 use fulmar_cluster::replication::Replication;
-use fulmar_cluster::{Range, Topology};
+use fulmar_cluster::{Range, Time, Topology};
 use fulmar_engine::Database;
 
 use super::{Labels, Replica};
@@ -53,6 +53,19 @@ impl Shard {
             }
         }
         self.emit(|| Change::AllShards, now);
+    }
+
+    /// Keeps keys out of the databases that a spread cluster lacks, while that layout is proposed; `None` ends that.
+    pub fn expect_spread(&mut self, until: Option<Time>) {
+        self.spreads_until = until;
+        self.cache.close_other_databases(until.is_some());
+    }
+
+    /// Ends that if the last topology has brought another sole primary, or the layout `whole` again.
+    pub(crate) fn reopen_databases(&mut self, was_sole_primary: bool) {
+        if self.is_whole() && (!was_sole_primary || self.has_other_primary()) {
+            self.expect_spread(None);
+        }
     }
 
     /// A spread cluster has no labels, so what was replicated under swapped ones must be copied again.

@@ -48,7 +48,7 @@ pub(super) async fn give(client: &mut Client, order: Order) -> Option<()> {
                     client,
                     machine,
                     Port::Resp,
-                    &format!("CLUSTER LAYOUT {layout}"),
+                    &format!("CLUSTER LAYOUT {layout} FORCE"),
                 )
                 .await;
                 reply.is_none_or(|reply| !reply.is_ok()).then_some(())?;
