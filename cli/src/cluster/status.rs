@@ -186,15 +186,6 @@ fn write_all(
         writeln!(out, "{}", line.trim_end())?;
     }
     writeln!(out, "\nmoves:    {}", moves(&status.moves))?;
-    match (status.layout.as_deref(), &status.sole_primary) {
-        (_, Some(primary)) => writeln!(
-            out,
-            "layout:   whole: {primary} is the primary of all keys; nodes without ranges stand by"
-        )?,
-        (Some("whole"), None) => writeln!(out, "layout:   spread, on its way to whole")?,
-        (Some(name), None) => writeln!(out, "layout:   {name}")?,
-        (None, None) => {}
-    }
     let Shortage { copies, zones } = status.shortage;
     writeln!(
         out,
@@ -251,6 +242,15 @@ fn write_all(
             Size(lag.bytes),
             lag.ms
         )?;
+    }
+    match (status.layout.as_deref(), &status.sole_primary) {
+        (_, Some(primary)) => writeln!(
+            out,
+            "layout:   whole: {primary} is the primary of all keys; nodes without ranges stand by"
+        )?,
+        (Some("whole"), None) => writeln!(out, "layout:   spread, on its way to whole")?,
+        (Some(name), None) => writeln!(out, "layout:   {name}")?,
+        (None, None) => {}
     }
     Ok(())
 }
