@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::Coordinator;
 use super::timing::{
     ATTEMPT_MS, BACKOFF_MAX_MS, EPOCH_GAP_MS, JOIN_GAP_MAX_MS, JOIN_GAP_MS, OVERLOAD_RETRY_DIVISOR,
-    OVERLOAD_STAGGER_DIVISOR, OVERLOAD_URGENT_DIVISOR, PROPOSAL_STAGGER_MS, RESEND_MS,
+    OVERLOAD_STAGGER_DIVISOR, OVERLOAD_URGENT_DIVISOR, PROPOSAL_STAGGER_MS, RESEND_MS, SILENT_MS,
 };
 use crate::Layout;
 use crate::decision::{Ballot, Change, HOLDERS_WAIT_MS, Proposer, successor};
@@ -203,11 +203,7 @@ impl Coordinator {
             return;
         }
         let since = *self.schedule.since.get_or_insert(self.now);
-        let wait_ms = if self.would_lose_all_keys(&topology, &reasons) {
-            self.config.rebuild_delay_ms
-        } else {
-            0
-        };
+        let wait_ms = self.wait_for_last_copy_ms(&topology, &reasons);
         let due = self.due(&topology, since.plus_ms(wait_ms));
         if due > self.now {
             self.schedule.wake = Some(due);
@@ -233,20 +229,29 @@ impl Coordinator {
         }
     }
 
-    /// Whether no whole copy of a sole primary's keys would be left, although one may come back.
-    fn would_lose_all_keys(&self, topology: &Topology, reasons: &Reasons) -> bool {
+    /// How long to put off a decision that leaves a sole primary's keys without a replica.
+    fn wait_for_last_copy_ms(&self, topology: &Topology, reasons: &Reasons) -> u64 {
         let is_accused = |node| reasons.accused.iter().any(|one| one.id == node);
-        let Some(primary) = topology
-            .sole_primary()
-            .filter(|&primary| is_accused(primary) && !self.were_all_stopped())
-        else {
-            return false;
+        let replicas = || topology.whole_replicas();
+        let Some(primary) = topology.sole_primary().filter(|_| {
+            !reasons.accused.is_empty() && replicas().all(is_accused) && !self.were_all_stopped()
+        }) else {
+            return 0;
         };
-        topology.whole_replicas().all(is_accused)
-            && topology
-                .whole_replicas()
+        match is_accused(primary) {
+            // A silent one may come back with its copy.
+            true if replicas()
                 .chain([primary])
-                .any(|node| reasons.removed.contains(&node))
+                .any(|node| reasons.removed.contains(&node)) =>
+            {
+                self.config.rebuild_delay_ms
+            }
+            // A living primary proposes by itself. If it has died too, a new learner would keep the snapshots from counting.
+            false if primary != self.me && replicas().next().is_some() => {
+                SILENT_MS + PROPOSAL_STAGGER_MS
+            }
+            _ => 0,
+        }
     }
 
     fn propose_moves(&mut self, topology: &Arc<Topology>, joiners: Vec<Member>) {
