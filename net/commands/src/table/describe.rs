@@ -3,6 +3,7 @@
 use fulmar_protocol::command::glob;
 use fulmar_protocol::{CommandError, ReplySink};
 
+use super::argument_docs::reply_arguments;
 use super::keys::{Begin, Find};
 use super::{COMMANDS, CommandSpec, KeySpec, Span, find_any, lookup};
 use crate::server::{CommandCommand, CommandFilter};
@@ -153,17 +154,17 @@ fn reply_key_spec(keys: &KeySpec, reply: &mut dyn ReplySink) {
     }
 }
 
-fn reply_statuses(texts: &[&str], reply: &mut dyn ReplySink) {
+pub(super) fn reply_statuses(texts: &[&str], reply: &mut dyn ReplySink) {
     reply.set(texts.len());
     texts.iter().for_each(|text| reply.status(text));
 }
 
-fn reply_text(reply: &mut dyn ReplySink, name: &str, value: &str) {
+pub(super) fn reply_text(reply: &mut dyn ReplySink, name: &str, value: &str) {
     reply.bulk(name.as_bytes());
     reply.bulk(value.as_bytes());
 }
 
-fn reply_number(reply: &mut dyn ReplySink, name: &str, value: i64) {
+pub(super) fn reply_number(reply: &mut dyn ReplySink, name: &str, value: i64) {
     reply.bulk(name.as_bytes());
     reply.integer(value);
 }
@@ -184,7 +185,9 @@ fn reply_doc(spec: &CommandSpec, reply: &mut dyn ReplySink) {
     let has_subcommands = !spec.subcommands().is_empty();
     let deprecated_count = if spec.deprecated.is_some() { 3 } else { 0 };
     reply.bulk(spec.name.as_bytes());
-    reply.map(4 + deprecated_count + usize::from(has_subcommands));
+    reply.map(
+        4 + deprecated_count + usize::from(has_subcommands) + usize::from(!spec.syntax.is_empty()),
+    );
     reply_text(reply, "summary", spec.summary);
     reply_text(reply, "since", spec.since);
     reply_text(reply, "group", spec.group.name());
@@ -195,6 +198,9 @@ fn reply_doc(spec: &CommandSpec, reply: &mut dyn ReplySink) {
         reply.status("deprecated");
         reply_text(reply, "deprecated_since", since);
         reply_text(reply, "replaced_by", instead);
+    }
+    if !spec.syntax.is_empty() {
+        reply_arguments(spec, reply);
     }
     if has_subcommands {
         reply.bulk(b"subcommands");

@@ -3,6 +3,7 @@
 //! [`lookup`] finds a command by the name and number of its arguments; it reads no argument beyond a subcommand's name.
 //! A container's subcommands stand right behind it, named `container|subcommand`.
 
+mod argument_docs;
 pub(crate) mod declare;
 mod describe;
 mod flags;
