@@ -27,33 +27,25 @@ const BITFIELD_KEY: KeySpec =
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("setbit", 4), Group::Bitmap, STORES, Repeat::Never, Keys::first(&["RW", "access", "update"]), set_bit)
         .syntax("key offset (0|1)")
-        .docs("2.2.0", "O(1)", "Sets or clears the bit at offset in the string value stored at key"),
+        .docs("2.2.0", "O(1)", "Write one bit, and reply with the one before"),
     read(("getbit", 3), Group::Bitmap, FAST, Keys::first(&["RO", "access"]), get_bit)
         .syntax("key offset")
-        .docs("2.2.0", "O(1)", "Returns the bit value at offset in the string value stored at key"),
+        .docs("2.2.0", "O(1)", "Read one bit"),
     read(("bitcount", -2), Group::Bitmap, SLOW, Keys::first(&["RO", "access"]), bit_count)
         .syntax("key [start stop [BYTE|BIT]]")
-        .docs("2.6.0", "O(N)", "Count set bits in a string"),
+        .docs("2.6.0", "O(bytes)", "Tell how many bits are 1"),
     read(("bitpos", -3), Group::Bitmap, SLOW, Keys::first(&["RO", "access"]), bit_pos)
         .syntax("key (0|1) [start [stop [BYTE|BIT]]]")
-        .docs("2.8.7", "O(N)", "Find first bit set or clear in a string"),
+        .docs("2.8.7", "O(bytes)", "Tell where the first 0 or 1 is"),
     write(("bitop", -4), Group::Bitmap, STORES, Repeat::Never, Keys::Together(BITOP_KEYS), bit_op)
         .syntax("(AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE) destination key...")
-        .docs("2.6.0", "O(N)", "Perform bitwise operations between strings"),
+        .docs("2.6.0", "O(bytes)", "Combine strings bit by bit, and store the result"),
     write(("bitfield", -2), Group::Bitmap, STORES, Repeat::Never, Keys::One(BITFIELD_KEY), |call| bit_field(call, true))
         .syntax("key [GET encoding offset|(SET|INCRBY) encoding offset integer|OVERFLOW (WRAP|SAT|FAIL)]...")
-        .docs(
-            "3.2.0",
-            "O(1) for each subcommand specified",
-            "Perform arbitrary bitfield integer operations on strings",
-        ),
+        .docs("3.2.0", "O(operations)", "Read, write and add to integers of any width within a string"),
     read(("bitfield_ro", -2), Group::Bitmap, FAST, Keys::first(&["RO", "access"]), |call| bit_field(call, false))
         .syntax("key [GET encoding offset]...")
-        .docs(
-            "6.0.0",
-            "O(1) for each subcommand specified",
-            "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD",
-        ),
+        .docs("6.0.0", "O(operations)", "Read integers of any width within a string"),
 ];
 
 /// What BITOP does with values.

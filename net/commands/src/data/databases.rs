@@ -16,53 +16,33 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("dbsize", 1), Group::Server, FAST, Keys::All(Merge::Sum), db_size)
         .only_categories(&[Category::Keyspace])
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
-        .docs("1.0.0", "O(1)", "Return the number of keys in the selected database"),
+        .docs("1.0.0", "O(1)", "Count the database's keys"),
     read(("randomkey", 1), Group::Generic, SLOW, Keys::All(Merge::Any), random_key)
         .tips(&["request_policy:all_shards", "nondeterministic_output"])
-        .docs("1.0.0", "O(1)", "Return a random key from the keyspace"),
+        .docs("1.0.0", "O(1)", "Name one key at random"),
     read(("keys", 2), Group::Generic, SLOW, Keys::All(Merge::Join), keys)
         .syntax("pattern")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
-        .docs(
-            "1.0.0",
-            "O(N) where N is the total number of keys",
-            "Find all keys matching the given pattern",
-        ),
+        .docs("1.0.0", "O(all keys)", "List the keys that match"),
     read(("scan", -2), Group::Generic, SLOW, Keys::All(Merge::Cursor), scan)
         .syntax("cursor [MATCH pattern] [COUNT count] [TYPE type]")
         .tips(&["nondeterministic_output", "request_policy:special"])
-        .docs(
-            "2.8.0",
-            "O(1) for every call, O(N) for a complete iteration where N is the number of keys",
-            "Incrementally iterate the keys space",
-        ),
+        .docs("2.8.0", "O(count)", "List some keys, and a cursor for the next"),
     write(("flushall", -1), Group::Server, SLOW, Repeat::Never, Keys::All(Merge::Ok), flush_all)
         .syntax("[ASYNC|SYNC]")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
-        .docs(
-            "1.0.0",
-            "O(N) where N is the total number of keys",
-            "Remove all keys from all databases",
-        ),
+        .docs("1.0.0", "O(pages of memory)", "Empty every database"),
     write(("flushdb", -1), Group::Server, SLOW, Repeat::Never, Keys::All(Merge::Ok), flush_db)
         .syntax("[ASYNC|SYNC]")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
-        .docs(
-            "1.0.0",
-            "O(N) where N is the total number of keys",
-            "Remove all keys from the current database",
-        ),
+        .docs("1.0.0", "O(pages of memory), or O(keys) in the background", "Empty the selected database"),
     write(("swapdb", 3), Group::Server, FAST, Repeat::Never, Keys::All(Merge::Ok), swap_db)
         .syntax("database database")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
-        .docs(
-            "4.0.0",
-            "O(N) where N is the count of clients watching or blocking on keys from both databases.",
-            "Swaps two Redis databases",
-        ),
+        .docs("4.0.0", "O(watched and awaited keys)", "Exchange the contents of two databases"),
 ];
 
 fn db_size(call: &mut Call<'_>) -> Replied {

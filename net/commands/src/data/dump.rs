@@ -26,20 +26,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("dump", 2), Group::Generic, SLOW, Keys::first(&["RO", "access"]), dump).may_take_steps()
         .syntax("key")
         .tips(&["nondeterministic_output"])
-        .docs(
-            "2.6.0",
-            "O(N) where N is the length of the value",
-            "Return a serialized version of the value stored at the specified key.",
-        ),
+        .docs("2.6.0", "O(size)", "Encode a value for RESTORE"),
     write(("restore", -4), Group::Generic, STORES, Repeat::Never, Keys::first(&["OW", "update"]), restore)
         .syntax("key milliseconds payload [REPLACE] [ABSTTL] [IDLETIME seconds|FREQ count]")
         .values(Span::one(3))
         .only_categories(&[Category::Keyspace, Category::Dangerous])
-        .docs(
-            "2.6.0",
-            "O(N) where N is the length of the value",
-            "Create a key using the provided serialized value, previously obtained using DUMP.",
-        ),
+        .docs("2.6.0", "O(size)", "Store a value that DUMP has encoded"),
     write(("restore-asking", -4), Group::Server, STORES.and(Flags::ASKING), Repeat::Never,
         Keys::first(&["OW", "update"]), restore)
         .syntax("key milliseconds payload [REPLACE] [ABSTTL] [IDLETIME seconds|FREQ count]")

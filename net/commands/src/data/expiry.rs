@@ -19,40 +19,36 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("expire", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Seconds, Clock::FromNow))
         .syntax("key seconds [NX|XX|GT|LT]")
-        .docs("1.0.0", "O(1)", "Set a key's time to live in seconds"),
+        .docs("1.0.0", "O(1)", "Let a key expire in some seconds"),
     write(("pexpire", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Milliseconds, Clock::FromNow))
         .syntax("key milliseconds [NX|XX|GT|LT]")
-        .docs("2.6.0", "O(1)", "Set a key's time to live in milliseconds"),
+        .docs("2.6.0", "O(1)", "Let a key expire in some milliseconds"),
     write(("expireat", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Seconds, Clock::Unix))
         .syntax("key unix-seconds [NX|XX|GT|LT]")
-        .docs("1.2.0", "O(1)", "Set the expiration for a key as a UNIX timestamp"),
+        .docs("1.2.0", "O(1)", "Let a key expire at a Unix time in seconds"),
     write(("pexpireat", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Milliseconds, Clock::Unix))
         .syntax("key unix-milliseconds [NX|XX|GT|LT]")
-        .docs(
-            "2.6.0",
-            "O(1)",
-            "Set the expiration for a key as a UNIX timestamp specified in milliseconds",
-        ),
+        .docs("2.6.0", "O(1)", "Let a key expire at a Unix time in milliseconds"),
     read(("ttl", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Seconds, Clock::FromNow))
         .syntax("key")
         .tips(&["nondeterministic_output"])
-        .docs("1.0.0", "O(1)", "Get the time to live for a key in seconds"),
+        .docs("1.0.0", "O(1)", "Tell how many seconds a key has left"),
     read(("pttl", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Milliseconds, Clock::FromNow))
         .syntax("key")
         .tips(&["nondeterministic_output"])
-        .docs("2.6.0", "O(1)", "Get the time to live for a key in milliseconds"),
+        .docs("2.6.0", "O(1)", "Tell how many milliseconds a key has left"),
     read(("expiretime", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Seconds, Clock::Unix))
         .syntax("key")
-        .docs("7.0.0", "O(1)", "Get the expiration Unix timestamp for a key"),
+        .docs("7.0.0", "O(1)", "Tell a key's deadline in Unix seconds"),
     read(("pexpiretime", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Milliseconds, Clock::Unix))
         .syntax("key")
-        .docs("7.0.0", "O(1)", "Get the expiration Unix timestamp for a key in milliseconds"),
+        .docs("7.0.0", "O(1)", "Tell a key's deadline in Unix milliseconds"),
     write(("persist", 2), Group::Generic, FAST, Repeat::Never, CHANGED, persist)
         .syntax("key")
-        .docs("2.2.0", "O(1)", "Remove the expiration from a key"),
+        .docs("2.2.0", "O(1)", "Let a key never expire"),
 ];
 
 /// NX, XX, GT and LT of EXPIRE: flags, since XX goes together with GT or LT.

@@ -19,7 +19,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("del", -2), Group::Generic, SLOW, Repeat::Never, DELETED, |call| count(call, |entry| entry.delete()))
         .syntax("key...")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
-        .docs("1.0.0", "O(N) where N is the number of keys that will be removed", "Delete a key"),
+        .docs("1.0.0", "O(keys)", "Remove keys, and tell how many existed"),
     write(("unlink", -2), Group::Generic, FAST, Repeat::Never, DELETED, |call| count(call, |entry| entry.delete()))
         .syntax("key...")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
@@ -31,57 +31,53 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("exists", -2), Group::Generic, FAST, COUNTED, |call| count(call, |entry| entry.look_up()))
         .syntax("key...")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
-        .docs("1.0.0", "O(N) where N is the number of keys to check.", "Determine if a key exists"),
+        .docs("1.0.0", "O(keys)", "Tell how many of the keys exist"),
     read(("touch", -2), Group::Generic, FAST, COUNTED, |call| count(call, |entry| entry.touch()))
         .syntax("key...")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
-        .docs(
-            "3.2.1",
-            "O(N) where N is the number of keys that will be touched.",
-            "Alters the last access time of keys. Returns the number of existing keys specified.",
-        ),
+        .docs("3.2.1", "O(keys)", "Mark keys as recently used, and tell how many exist"),
     read(("type", 2), Group::Generic, FAST, Keys::first(&["RO"]), type_of)
         .syntax("key")
-        .docs("1.0.0", "O(1)", "Determine the type stored at key"),
+        .docs("1.0.0", "O(1)", "Name a key's type"),
     write(("rename", 3), Group::Generic, SLOW, Repeat::Never, Keys::Together(&[RENAMED, REPLACED]), rename)
         .syntax("key destination")
         .may_take_steps()
-        .docs("1.0.0", "O(1)", "Rename a key"),
+        .docs("1.0.0", "O(size) at most", "Give a key another name, replacing what has that name"),
     write(("renamenx", 3), Group::Generic, FAST, Repeat::Never,
         Keys::Together(&[RENAMED, KeySpec::at(2, &["OW", "insert"])]), rename_nx)
         .syntax("key destination")
         .may_take_steps()
-        .docs("1.0.0", "O(1)", "Rename a key, only if the new key does not exist"),
+        .docs("1.0.0", "O(size) at most", "Give a key another name if that is free"),
     write(("copy", -3), Group::Generic, STORES, Repeat::Never,
         Keys::Together(&[KeySpec::at(1, &["RO", "access"]), REPLACED]), copy)
         .syntax("key destination [DB database] [REPLACE]")
         .may_take_steps()
-        .docs("6.2.0", "O(N) where N is the length of the value", "Copy a key"),
+        .docs("6.2.0", "O(size)", "Store a key's value and TTL under a second name"),
     write(("move", 3), Group::Generic, FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), move_key)
         .syntax("key database")
-        .docs("1.0.0", "O(1)", "Move a key to another database"),
+        .docs("1.0.0", "O(bytes) for a string, otherwise O(1)", "Put a key into another database if its name is free there"),
     container("object", Group::Generic)
         .only_categories(&[])
-        .docs("2.2.3", "Depends on subcommand.", "A container for object introspection commands"),
+        .docs("2.2.3", "That of the subcommand", "Inspect how a key is stored"),
     read(("object|encoding", 3), Group::Generic, SLOW, INSPECTED, object_encoding)
         .syntax("key")
         .tips(&["nondeterministic_output"])
-        .docs("2.2.3", "O(1)", "Inspect the internal encoding of a Redis object"),
+        .docs("2.2.3", "O(1)", "Name the form in which a value is stored"),
     read(("object|freq", 3), Group::Generic, SLOW, INSPECTED,
         |call| inspect(call, |_| Err(CommandError::FrequencyNotTracked)))
         .syntax("key")
         .tips(&["nondeterministic_output"])
-        .docs("4.0.0", "O(1)", "Get the logarithmic access frequency counter of a Redis object"),
+        .docs("4.0.0", "O(1)", "Ask how often a key is used"),
     read(("object|idletime", 3), Group::Generic, SLOW, INSPECTED, idle_time)
         .syntax("key")
         .tips(&["nondeterministic_output"])
-        .docs("2.2.3", "O(keys of about the same age and size)", "Get the time since a Redis object was last accessed"),
+        .docs("2.2.3", "O(keys of about the same age and size)", "Tell for how many seconds a key was not used"),
     read(("object|refcount", 3), Group::Generic, SLOW, INSPECTED, |call| inspect(call, |_| Ok(1)))
         .syntax("key")
         .tips(&["nondeterministic_output"])
-        .docs("2.2.3", "O(1)", "Get the number of references to the value of the key"),
+        .docs("2.2.3", "O(1)", "Reply with 1 if the key exists"),
     server(("object|help", 2), Group::Generic, ALWAYS, help)
-        .docs("6.2.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("6.2.0", "O(1)", "List the subcommands"),
 ];
 
 /// Replies with the number of keys for which `act` is true.

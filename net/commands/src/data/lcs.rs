@@ -16,11 +16,7 @@ use crate::table::declare::*;
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("lcs", -3), Group::String, SLOW, Keys::One(KeySpec::range(1, 1, 1, &["RO", "access"])), lcs)
         .syntax("key key [LEN|IDX] [MINMATCHLEN length] [WITHMATCHLEN]")
-        .docs(
-            "7.0.0",
-            "O(N*M) where N and M are the lengths of s1 and s2, respectively",
-            "Find longest common substring",
-        ),
+        .docs("7.0.0", "O(product of their lengths)", "Compare two strings for their longest common subsequence"),
 ];
 
 /// The most words of a table, and the most bytes of a value. Two values of the same length may be as long as

@@ -17,19 +17,19 @@ const KEY: Keys = Keys::first(&["RW", "access", "update"]);
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("incr", 2), Group::String, STORES.and(FAST), Repeat::Never, KEY, |call| add(call, 1))
         .syntax("key")
-        .docs("1.0.0", "O(1)", "Increment the integer value of a key by one"),
+        .docs("1.0.0", "O(1)", "Add 1 to a counter"),
     write(("decr", 2), Group::String, STORES.and(FAST), Repeat::Never, KEY, |call| add(call, -1))
         .syntax("key")
-        .docs("1.0.0", "O(1)", "Decrement the integer value of a key by one"),
+        .docs("1.0.0", "O(1)", "Subtract 1 from a counter"),
     write(("incrby", 3), Group::String, STORES.and(FAST), Repeat::Never, KEY, incr_by)
         .syntax("key integer")
-        .docs("1.0.0", "O(1)", "Increment the integer value of a key by the given amount"),
+        .docs("1.0.0", "O(1)", "Add an integer to a counter"),
     write(("decrby", 3), Group::String, STORES.and(FAST), Repeat::Never, KEY, decr_by)
         .syntax("key integer")
-        .docs("1.0.0", "O(1)", "Decrement the integer value of a key by the given number"),
+        .docs("1.0.0", "O(1)", "Subtract an integer from a counter"),
     write(("incrbyfloat", 3), Group::String, STORES.and(FAST), Repeat::Never, KEY, incr_by_float)
         .syntax("key number")
-        .docs("2.6.0", "O(1)", "Increment the float value of a key by the given amount"),
+        .docs("2.6.0", "O(1)", "Add a number that may have a fraction"),
 ];
 
 fn incr_by(call: &mut Call<'_>) -> Replied {

@@ -23,48 +23,40 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             PXAT unix-milliseconds|KEEPTTL]")
         .values(Span::from(2, 1))
         .replies_with_data_if(|args| has_word(&args[3..], "GET"))
-        .docs("1.0.0", "O(1)", "Set the string value of a key"),
+        .docs("1.0.0", "O(1)", "Store a string, perhaps on a condition or with a TTL"),
     write(("getset", 3), Group::String, STORES.and(FAST), Repeat::Never,
         Keys::first(&["RW", "access", "update"]), get_set)
         .syntax("key value")
         .values(Span::one(2))
         .deprecated("6.2.0", "`SET` with the `!GET` argument")
         .replies_with_data()
-        .docs("1.0.0", "O(1)", "Set the string value of a key and return its old value"),
+        .docs("1.0.0", "O(1)", "Store a string, and reply with the one before"),
     write(("setnx", 3), Group::String, STORES.and(FAST), Repeat::Never, Keys::first(&["OW", "insert"]), set_nx)
         .syntax("key value")
         .values(Span::one(2))
-        .docs("1.0.0", "O(1)", "Set the value of a key, only if the key does not exist"),
+        .docs("1.0.0", "O(1)", "Store a string if the key is missing"),
     write(("setex", 4), Group::String, STORES, Repeat::Always,
         Keys::first(&["OW", "update"]), |call| set_for(call, Unit::Seconds))
         .syntax("key seconds value")
         .values(Span::one(3))
-        .docs("2.0.0", "O(1)", "Set the value and expiration of a key"),
+        .docs("2.0.0", "O(1)", "Store a string for some seconds"),
     write(("psetex", 4), Group::String, STORES, Repeat::Always,
         Keys::first(&["OW", "update"]), |call| set_for(call, Unit::Milliseconds))
         .syntax("key milliseconds value")
         .values(Span::one(3))
-        .docs("2.6.0", "O(1)", "Set the value and expiration in milliseconds of a key"),
+        .docs("2.6.0", "O(1)", "Store a string for some milliseconds"),
     write(("mset", -3), Group::String, STORES, Repeat::Always,
         Keys::Apart(KeySpec::range(1, -1, 2, &["OW", "update"]), Merge::Ok), mset)
         .syntax("(key value)...")
         .values(Span::from(2, 2))
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
-        .docs(
-            "1.0.1",
-            "O(N) where N is the number of keys to set.",
-            "Set multiple keys to multiple values",
-        ),
+        .docs("1.0.1", "O(keys)", "Store several strings"),
     write(("msetnx", -3), Group::String, STORES, Repeat::Never,
         Keys::One(KeySpec::range(1, -1, 2, &["OW", "insert"])), mset_nx)
         .syntax("(key value)...")
         .values(Span::from(2, 2))
         .tips(&["request_policy:multi_shard", "response_policy:agg_min"])
-        .docs(
-            "1.0.1",
-            "O(N) where N is the number of keys to set.",
-            "Set multiple keys to multiple values, only if none of the keys exist",
-        ),
+        .docs("1.0.1", "O(keys)", "Store several strings if all their keys are missing"),
     write(("msetex", -4), Group::String, STORES, Repeat::Never, Keys::One(KeySpec::counted_pairs(1, &["OW", "update"])), mset_ex)
         .syntax("numkeys (key value)... [NX|XX] [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|KEEPTTL]")
         .values(Span::from(3, 2))

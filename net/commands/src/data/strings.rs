@@ -15,20 +15,16 @@ use crate::table::declare::*;
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("get", 2), Group::String, FAST, Keys::first(&["RO", "access"]), get)
         .syntax("key")
-        .docs("1.0.0", "O(1)", "Get the value of a key"),
+        .docs("1.0.0", "O(1)", "Read a string"),
     read(("mget", -2), Group::String, FAST,
         Keys::Apart(KeySpec::range(1, -1, 1, &["RO", "access"]), Merge::ByKey), mget)
         .syntax("key...")
         .tips(&["request_policy:multi_shard"])
-        .docs(
-            "1.0.0",
-            "O(N) where N is the number of keys to retrieve.",
-            "Get the values of all the given keys",
-        ),
+        .docs("1.0.0", "O(keys)", "Read several strings"),
     write(("getdel", 2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "delete"]), get_del)
         .syntax("key")
         .replies_with_data()
-        .docs("6.2.0", "O(1)", "Get the value of a key and delete the key"),
+        .docs("6.2.0", "O(1)", "Read a string and delete it"),
     write(("delifeq", 3), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "delete"]), del_if_equal)
         .syntax("key expected")
         .values(Span::one(2))
@@ -42,45 +38,29 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("digest", 2), Group::String, FAST, Keys::first(&["RO", "access"]), digest)
         .syntax("key")
         .ruled_like("get")
-        .docs("8.4.0", "O(N) where N is the length of the value", "Get the XXH3 digest of a key's value"),
+        .docs("8.4.0", "O(bytes)", "Get the XXH3 digest of a key's value"),
     write(("getex", -2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), get_ex)
         .syntax("key [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|PERSIST]")
         .replies_with_data()
-        .docs("6.2.0", "O(1)", "Get the value of a key and optionally set its expiration"),
+        .docs("6.2.0", "O(1)", "Read a string and change its TTL"),
     read(("strlen", 2), Group::String, FAST, Keys::first(&["RO"]), str_len)
         .syntax("key")
-        .docs("2.2.0", "O(1)", "Get the length of the value stored in a key"),
+        .docs("2.2.0", "O(1)", "Count a string's bytes"),
     read(("getrange", 4), Group::String, SLOW, Keys::first(&["RO", "access"]), get_range)
         .syntax("key start stop")
-        .docs(
-            "2.4.0",
-            "O(N) where N is the length of the returned string",
-            "Get a substring of the string stored at a key",
-        ),
+        .docs("2.4.0", "O(bytes read)", "Read a part of a string"),
     read(("substr", 4), Group::String, SLOW, Keys::first(&["RO", "access"]), get_range)
         .syntax("key start stop")
         .deprecated("2.0.0", "`GETRANGE`")
-        .docs(
-            "1.0.0",
-            "O(N) where N is the length of the returned string",
-            "Get a substring of the string stored at a key",
-        ),
+        .docs("1.0.0", "O(bytes read)", "An older name of GETRANGE"),
     write(("append", 3), Group::String, STORES.and(FAST), Repeat::Never, Keys::first(&["RW", "insert"]), append)
         .syntax("key value")
         .values(Span::one(2))
-        .docs(
-            "2.0.0",
-            "O(N) where N is the length of the resulting string",
-            "Append a value to a key",
-        ),
+        .docs("2.0.0", "O(bytes written)", "Add bytes at a string's end"),
     write(("setrange", 4), Group::String, STORES, Repeat::Always, Keys::first(&["RW", "update"]), set_range)
         .syntax("key offset value")
         .values(Span::one(3))
-        .docs(
-            "2.2.0",
-            "O(N) where N is the length of the resulting string",
-            "Overwrite part of a string at key starting at the specified offset",
-        ),
+        .docs("2.2.0", "O(bytes written)", "Write bytes at an offset, filling a gap with zeros"),
 ];
 
 fn get(call: &mut Call<'_>) -> Replied {

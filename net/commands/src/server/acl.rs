@@ -16,84 +16,44 @@ const PASSWORD_BITS_MAX: usize = 4_096;
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     container("acl", Group::Server)
-        .docs("6.0.0", "Depends on subcommand.", "A container for Access List Control commands "),
+        .docs("6.0.0", "That of the subcommand", "Manage users and their rights"),
     server(("acl|cat", -2), Group::Server, SESSION,
         |args| Ok(Command::Acl(AclCommand::Cat { category: option(args)? })))
         .syntax("[category]")
-        .docs(
-            "6.0.0",
-            "O(1) since the categories and commands are a fixed set.",
-            "List the ACL categories or the commands inside a category",
-        ),
+        .docs("6.0.0", "O(commands)", "Name all categories, or the commands of one"),
     server(("acl|deluser", -3), Group::Server, OPERATOR,
         |args| Ok(Command::Acl(AclCommand::DelUser { names: &args[2..] })))
         .syntax("user...")
-        .docs(
-            "6.0.0",
-            "O(1) amortized time considering the typical user.",
-            "Remove the specified ACL users and the associated rules",
-        ),
+        .docs("6.0.0", "O(users)", "Delete users, and disconnect them"),
     server(("acl|dryrun", -4), Group::Server, OPERATOR,
         |args| Ok(Command::Acl(AclCommand::DryRun { name: args[2], args: &args[3..] })))
         .syntax("user command [argument]...")
-        .docs(
-            "7.0.0",
-            "O(1).",
-            "Returns whether the user can execute the given command without executing the command.",
-        ),
+        .docs("7.0.0", "O(rules)", "Tell whether a user would be allowed a command"),
     server(("acl|genpass", -2), Group::Server, SESSION, gen_pass)
         .syntax("[length]")
-        .docs("6.0.0", "O(1)", "Generate a pseudorandom secure password to use for ACL users"),
+        .docs("6.0.0", "O(1)", "Make a random password"),
     server(("acl|getuser", 3), Group::Server, OPERATOR, |args| Ok(Command::Acl(AclCommand::GetUser { name: args[2] })))
         .syntax("user")
-        .docs(
-            "6.0.0",
-            "O(N). Where N is the number of password, command and pattern rules that the user has.",
-            "Get the rules for a specific ACL user",
-        ),
+        .docs("6.0.0", "O(rules)", "Describe one user"),
     server(("acl|help", 2), Group::Server, ALWAYS, help)
-        .docs("6.0.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("6.0.0", "O(1)", "List the subcommands"),
     server(("acl|list", 2), Group::Server, OPERATOR, |_| Ok(Command::Acl(AclCommand::List)))
-        .docs(
-            "6.0.0",
-            "O(N). Where N is the number of configured users.",
-            "List the current ACL rules in ACL config file format",
-        ),
+        .docs("6.0.0", "O(users)", "Describe all users, as lines of an ACL file"),
     server(("acl|load", 2), Group::Server, OPERATOR, |_| Ok(Command::Acl(AclCommand::Load)))
-        .docs(
-            "6.0.0",
-            "O(N). Where N is the number of configured users.",
-            "Reload the ACLs from the configured ACL file",
-        ),
+        .docs("6.0.0", "O(users)", "Replace the users with those of the ACL file"),
     server(("acl|log", -2), Group::Server, OPERATOR, log)
         .syntax("[count|RESET]")
-        .docs(
-            "6.0.0",
-            "O(N) with N being the number of entries shown.",
-            "List latest events denied because of ACLs in place",
-        ),
+        .docs("6.0.0", "O(count)", "Show or forget recent denials"),
     server(("acl|save", 2), Group::Server, OPERATOR, |_| Ok(Command::Acl(AclCommand::Save)))
-        .docs(
-            "6.0.0",
-            "O(N). Where N is the number of configured users.",
-            "Save the current ACL rules in the configured ACL file",
-        ),
+        .docs("6.0.0", "O(users)", "Write the users to the ACL file"),
     server(("acl|setuser", -3), Group::Server, OPERATOR,
         |args| Ok(Command::Acl(AclCommand::SetUser { name: args[2], rules: &args[3..] })))
         .syntax("user [rule]...")
-        .docs(
-            "6.0.0",
-            "O(N). Where N is the number of rules provided.",
-            "Modify or create the rules for a specific ACL user",
-        ),
+        .docs("6.0.0", "O(users + rules)", "Apply rules to a user, which is created if missing"),
     server(("acl|users", 2), Group::Server, OPERATOR, |_| Ok(Command::Acl(AclCommand::Users)))
-        .docs(
-            "6.0.0",
-            "O(N). Where N is the number of configured users.",
-            "List the username of all the configured ACL rules",
-        ),
+        .docs("6.0.0", "O(users)", "Name all users"),
     server(("acl|whoami", 2), Group::Server, SESSION, |_| Ok(Command::Acl(AclCommand::WhoAmI)))
-        .docs("6.0.0", "O(1)", "Return the name of the user associated to the current connection"),
+        .docs("6.0.0", "O(1)", "Name this connection's user"),
 ];
 
 /// The one argument that a subcommand may have.

@@ -13,9 +13,9 @@ use crate::table::declare::*;
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     container("client", Group::Connection)
         .only_categories(&[])
-        .docs("2.4.0", "Depends on subcommand.", "A container for client connection commands"),
+        .docs("2.4.0", "That of the subcommand", "Inspect and control connections"),
     server(("client|id", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::Id)))
-        .docs("5.0.0", "O(1)", "Returns the client ID for the current connection"),
+        .docs("5.0.0", "O(1)", "Tell this connection's number"),
     server(("client|core", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::Core)))
         .ruled_like("client|id")
         .tips(&["nondeterministic_output"])
@@ -23,82 +23,58 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("client|setname", 3), Group::Connection, SESSION,
         |args| Ok(Command::Client(ClientCommand::SetName { name: client_name(args[2])? })))
         .syntax("name")
-        .docs("2.6.9", "O(1)", "Set the current connection name"),
+        .docs("2.6.9", "O(1)", "Name this connection"),
     server(("client|getname", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::GetName)))
-        .docs("2.6.9", "O(1)", "Get the current connection name"),
+        .docs("2.6.9", "O(1)", "Tell this connection's name"),
     server(("client|setinfo", 4), Group::Connection, SESSION, |args| client_set_info(&args[2..]))
         .syntax("(LIB-NAME name|LIB-VER version)")
         .ruled_like("client|setname")
-        .docs("7.2.0", "O(1)", "Set information specific to the client or connection"),
+        .docs("7.2.0", "O(1)", "Note which library this client uses"),
     server(("client|info", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::Info)))
         .tips(&["nondeterministic_output"])
-        .docs("6.2.0", "O(1)", "Returns information about the current client connection."),
+        .docs("6.2.0", "O(1)", "Describe this connection"),
     server(("client|list", -2), Group::Connection, OPERATOR, |args| client_list(&args[2..]))
         .syntax("[TYPE (NORMAL|MASTER|REPLICA|PUBSUB)|ID client-id...]")
         .tips(&["nondeterministic_output"])
-        .docs(
-            "2.4.0",
-            "O(N) where N is the number of client connections",
-            "Get the list of client connections",
-        ),
+        .docs("2.4.0", "O(clients)", "Describe all connections"),
     server(("client|caching", 3), Group::Connection, SESSION,
         |args| Ok(Command::Client(ClientCommand::Caching { mode: args[2] })))
         .syntax("(YES|NO)")
-        .docs("6.0.0", "O(1)", "Instruct the server about tracking or not keys in the next request"),
+        .docs("6.0.0", "O(1)", "Say whether the next read is tracked"),
     server(("client|getredir", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::GetRedir)))
-        .docs("6.0.0", "O(1)", "Get tracking notifications redirection client ID if any"),
+        .docs("6.0.0", "O(1)", "Tell which client gets this one's invalidations"),
     server(("client|no-evict", 3), Group::Connection, OPERATOR,
         |args| Ok(Command::Client(ClientCommand::NoEvict { on: on_or_off(&args[2..])? })))
         .syntax("(ON|OFF)")
-        .docs("7.0.0", "O(1)", "Set client eviction mode for the current connection"),
+        .docs("7.0.0", "O(1)", "Spare this client when memory is short"),
     server(("client|unblock", -3), Group::Connection, OPERATOR, |args| client_unblock(&args[2..]))
         .syntax("client-id [TIMEOUT|ERROR]")
-        .docs("5.0.0", "O(log N) where N is the number of client connections", "End a client's blocking command"),
+        .docs("5.0.0", "O(log clients)", "End a client's blocking command"),
     server(("client|kill", -3), Group::Connection, OPERATOR, |args| client_kill(&args[2..]))
         .syntax("(address|(ID client-id|TYPE (NORMAL|MASTER|REPLICA|PUBSUB)|USER user|ADDR address|LADDR address|SKIPME \
             (YES|NO)|MAXAGE seconds)...)")
-        .docs(
-            "2.4.0",
-            "O(N) where N is the number of client connections",
-            "Kill the connection of a client",
-        ),
+        .docs("2.4.0", "O(clients)", "Disconnect the clients that match"),
     server(("client|no-touch", 3), Group::Connection, SESSION,
         |args| Ok(Command::Client(ClientCommand::NoTouch { on: on_or_off(&args[2..])? })))
         .syntax("(ON|OFF)")
         .ruled_like("client|setname")
-        .docs(
-            "7.2.0",
-            "O(1)",
-            "Controls whether commands sent by the client affect the LRU/LFU of accessed keys.",
-        ),
+        .docs("7.2.0", "O(1)", "Read keys without marking them as used"),
     server(("client|pause", -3), Group::Connection, OPERATOR, |args| client_pause(&args[2..]))
         .syntax("timeout-ms [WRITE|ALL]")
-        .docs("2.9.50", "O(1)", "Stop processing commands from clients for some time"),
+        .docs("2.9.50", "O(1)", "Make writes, or all commands, wait for a while"),
     server(("client|reply", 3), Group::Connection, SESSION, |args| client_reply(args[2]))
         .syntax("(ON|OFF|SKIP)")
-        .docs("3.2.0", "O(1)", "Instruct the server whether to reply to commands"),
+        .docs("3.2.0", "O(1)", "Turn this connection's replies on or off"),
     server(("client|tracking", -3), Group::Connection, SESSION,
         |args| Ok(Command::Client(ClientCommand::Tracking { mode: args[2], options: &args[3..] })))
         .syntax("(ON|OFF) [REDIRECT client-id] [BCAST [PREFIX prefix]...|OPTIN|OPTOUT] [NOLOOP]")
-        .docs(
-            "6.0.0",
-            "O(1). Some options may introduce additional complexity.",
-            "Enable or disable server assisted client side caching support",
-        ),
+        .docs("6.0.0", "O(1) without prefixes", "Receive invalidations for a client-side cache"),
     server(("client|trackinginfo", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::TrackingInfo)))
-        .docs(
-            "6.2.0",
-            "O(1)",
-            "Return information about server assisted client side caching for the current connection",
-        ),
+        .docs("6.2.0", "O(1)", "Describe this connection's tracking"),
     server(("client|unpause", 2), Group::Connection, OPERATOR, |_| Ok(Command::Client(ClientCommand::Unpause)))
-        .docs(
-            "6.2.0",
-            "O(N) Where N is the number of paused clients",
-            "Resume processing of clients that were paused",
-        ),
+        .docs("6.2.0", "O(clients)", "End CLIENT PAUSE"),
     server(("client|help", 2), Group::Connection, ALWAYS, help)
-        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("5.0.0", "O(1)", "List the subcommands"),
 ];
 
 pub(super) fn client_name(name: &[u8]) -> Parsed<&[u8]> {

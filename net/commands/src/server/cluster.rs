@@ -20,35 +20,27 @@ pub(super) const FULMAR: &str = "";
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     container("cluster", Group::Cluster)
-        .docs("3.0.0", "Depends on subcommand.", "A container for cluster commands"),
+        .docs("3.0.0", "That of the subcommand", "Inspect and operate the cluster"),
     server(("cluster|count-failure-reports", 3), Group::Cluster, CLUSTER_OPERATOR,
         |args| Ok(Command::Cluster(ClusterCommand::CountFailureReports { id: args[2] })))
         .syntax("node-id")
         .tips(&["nondeterministic_output"])
-        .docs(
-            "3.0.0",
-            "O(N) where N is the number of failure reports",
-            "Return the number of failure reports active for a given node",
-        ),
+        .docs("3.0.0", "O(nodes)", "Tell whether a node is suspected to be dead"),
     server(("cluster|countkeysinslot", 3), Group::Cluster, Flags::STALE,
         |args| Ok(Command::Cluster(ClusterCommand::CountKeysInSlot { slot: args[2] })))
         .syntax("slot")
         .with_all_shards()
-        .docs("3.0.0", "O(1)", "Return the number of local keys in the specified hash slot"),
+        .docs("3.0.0", "O(keys of its range)", "Count this node's keys of a slot"),
     server(("cluster|failover", -2), Group::Cluster, CLUSTER_CHANGE,
         |args| Ok(Command::Cluster(ClusterCommand::Failover { argv: args })))
         .syntax("[FORCE|TAKEOVER]")
-        .docs("3.0.0", "O(1)", "Forces a replica to perform a manual failover of its master."),
+        .docs("3.0.0", "O(1)", "Make this node the primary of all that it replicates"),
     server(("cluster|getkeysinslot", 4), Group::Cluster, Flags::STALE,
         |args| Ok(Command::Cluster(ClusterCommand::GetKeysInSlot { slot: args[2], count: args[3] })))
         .syntax("slot count")
         .with_all_shards()
         .tips(&["nondeterministic_output"])
-        .docs(
-            "3.0.0",
-            "O(log(N)) where N is the number of requested keys",
-            "Return local key names in the specified hash slot",
-        ),
+        .docs("3.0.0", "O(keys of its range)", "List this node's keys of a slot"),
     read(("cluster|keyversion", 3), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO"])), guards::reply_version)
         .syntax("key")
         .ruled_like("cluster|setslot")
@@ -71,55 +63,39 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("7.2.0", "O(1)", "Tell the id that both endpoints of this node share"),
     server(("cluster|info", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::Info)))
         .tips(&["nondeterministic_output"])
-        .docs("3.0.0", "O(1)", "Provides info about Redis Cluster node state"),
+        .docs("3.0.0", "O(1)", "Report the cluster's state as this node sees it"),
     server(("cluster|keyslot", 3), Group::Cluster, Flags::STALE,
         |args| Ok(Command::Cluster(ClusterCommand::KeySlot { key: args[2] })))
         .syntax("key")
-        .docs(
-            "3.0.0",
-            "O(N) where N is the number of bytes in the key",
-            "Returns the hash slot of the specified key",
-        ),
+        .docs("3.0.0", "O(bytes)", "Compute a key's slot"),
     server(("cluster|myid", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::MyId)))
-        .docs("3.0.0", "O(1)", "Return the node id"),
+        .docs("3.0.0", "O(1)", "Tell this node's id in the slot map"),
     server(("cluster|nodes", 2), Group::Cluster, Flags::STALE,
         |_| Ok(Command::Cluster(ClusterCommand::Map(ClusterMap::Nodes))))
         .tips(&["nondeterministic_output"])
-        .docs(
-            "3.0.0",
-            "O(N) where N is the total number of Cluster nodes",
-            "Get Cluster config for the node",
-        ),
+        .docs("3.0.0", "O(ranges)", "Show the slot map as lines of text"),
     server(("cluster|replicas", 3), Group::Cluster, CLUSTER_OPERATOR,
         |args| Ok(Command::Cluster(ClusterCommand::Replicas { id: args[2] })))
         .syntax("node-id")
         .tips(&["nondeterministic_output"])
-        .docs("5.0.0", "O(1)", "List replica nodes of the specified master node"),
+        .docs("5.0.0", "O(ranges)", "Show the lines of a primary's replicas"),
     server(("cluster|shards", 2), Group::Cluster, Flags::STALE,
         |_| Ok(Command::Cluster(ClusterCommand::Map(ClusterMap::Shards))))
         .tips(&["nondeterministic_output"])
-        .docs(
-            "7.0.0",
-            "O(N) where N is the total number of cluster nodes",
-            "Get array of cluster slots to node mappings",
-        ),
+        .docs("7.0.0", "O(ranges)", "Show the slot map by primary"),
     server(("cluster|slaves", 3), Group::Cluster, CLUSTER_OPERATOR,
         |args| Ok(Command::Cluster(ClusterCommand::Replicas { id: args[2] })))
         .syntax("node-id")
         .tips(&["nondeterministic_output"])
         .deprecated("5.0.0", "`CLUSTER REPLICAS`")
-        .docs("3.0.0", "O(1)", "List replica nodes of the specified master node"),
+        .docs("3.0.0", "O(ranges)", "An older name of CLUSTER REPLICAS"),
     server(("cluster|slots", 2), Group::Cluster, Flags::STALE,
         |_| Ok(Command::Cluster(ClusterCommand::Map(ClusterMap::Slots))))
         .tips(&["nondeterministic_output"])
         .deprecated("7.0.0", "`CLUSTER SHARDS`")
-        .docs(
-            "3.0.0",
-            "O(N) where N is the total number of Cluster nodes",
-            "Get array of Cluster slot to node mappings",
-        ),
+        .docs("3.0.0", "O(ranges)", "Show the slot map by slots"),
     server(("cluster|help", 2), Group::Cluster, ALWAYS, help)
-        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("5.0.0", "O(1)", "List the subcommands"),
     server(("cluster|adopt", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Adopt)))
         .ruled_like("cluster|failover")
         .docs(FULMAR, "O(1)", "Makes the branch of a side without a quorum a cluster of its own"),
@@ -165,31 +141,18 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("readonly", 1), Group::Cluster, ALWAYS_FAST, |_| Ok(Command::ReadOnly))
         .only_categories(&[Category::Connection])
-        .docs(
-            "3.0.0",
-            "O(1)",
-            "Enables read queries for a connection to a cluster replica node",
-        ),
+        .docs("3.0.0", "O(1)", "Let this connection read from replicas"),
     server(("readwrite", 1), Group::Cluster, ALWAYS_FAST, |_| Ok(Command::ReadWrite))
         .only_categories(&[Category::Connection])
-        .docs(
-            "3.0.0",
-            "O(1)",
-            "Disables read queries for a connection to a cluster replica node",
-        ),
+        .docs("3.0.0", "O(1)", "Undo READONLY"),
     server(("asking", 1), Group::Cluster, Flags::FAST, |_| Ok(Command::Asking))
         .only_categories(&[Category::Connection])
-        .docs("3.0.0", "O(1)", "Sent by cluster clients after an -ASK redirect"),
+        .docs("3.0.0", "O(1)", "Reply with OK, for clients that follow ASK"),
     server(("wait", 3), Group::Generic, SLOW, wait)
         .syntax("count timeout-ms")
         .only_categories(&[Category::Connection])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
-        .docs(
-            "3.0.0",
-            "O(1)",
-            "Wait for the synchronous replication of all the write commands sent in the context of \
-             the current connection",
-        ),
+        .docs("3.0.0", "O(1)", "Block until replicas have this connection's writes"),
 ];
 
 /// Redis takes any number of replicas, and no negative timeout.

@@ -15,27 +15,23 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("ping", -1), Group::Connection, Flags::FAST, ping)
         .syntax("[message]")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
-        .docs("1.0.0", "O(1)", "Ping the server"),
+        .docs("1.0.0", "O(1)", "Reply with PONG, or with the message"),
     server(("echo", 2), Group::Connection, ALWAYS_FAST, |args| Ok(Command::Echo { message: args[1] }))
         .syntax("message")
-        .docs("1.0.0", "O(1)", "Echo the given string"),
+        .docs("1.0.0", "O(1)", "Reply with the message"),
     server(("quit", -1), Group::Connection, HANDSHAKE, |_| Ok(Command::Quit))
-        .docs("1.0.0", "O(1)", "Close the connection"),
+        .docs("1.0.0", "O(1)", "Disconnect after the pending replies"),
     server(("hello", -1), Group::Connection, HANDSHAKE, |args| hello(&args[1..]))
         .syntax("[protocol [AUTH user password] [SETNAME name]]")
-        .docs("6.0.0", "O(1)", "Handshake with Redis"),
+        .docs("6.0.0", "O(1)", "Choose RESP2 or RESP3, and describe the server"),
     server(("auth", -2), Group::Connection, HANDSHAKE, |args| auth(&args[1..]))
         .syntax("[user] password")
-        .docs(
-            "1.0.0",
-            "O(N) where N is the number of passwords defined for the user",
-            "Authenticate to the server",
-        ),
+        .docs("1.0.0", "O(passwords)", "Log in"),
     server(("reset", 1), Group::Connection, HANDSHAKE, |_| Ok(Command::Reset))
-        .docs("6.2.0", "O(1)", "Reset the connection"),
+        .docs("6.2.0", "O(1)", "Make the connection like a new one"),
     server(("select", 2), Group::Connection, ALWAYS_FAST, |args| Ok(Command::Select { index: database(args[1])? }))
         .syntax("database")
-        .docs("1.0.0", "O(1)", "Change the selected database for the current connection"),
+        .docs("1.0.0", "O(1)", "Use another database"),
 ];
 
 fn ping<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {

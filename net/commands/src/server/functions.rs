@@ -15,7 +15,7 @@ const AT_ALL: &[&str] = &["request_policy:all_shards", "response_policy:all_succ
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     container("function", Group::Scripting)
         .only_categories(&[])
-        .docs("7.0.0", "Depends on subcommand.", "A container for commands on libraries of functions"),
+        .docs("7.0.0", "That of the subcommand", "A container for commands on libraries of functions"),
     server(("function|delete", 3), Group::Scripting, CHANGES, |args| Ok(Command::Function(FunctionCommand::Delete { name: args[2] })))
         .syntax("library")
         .tips(AT_ALL)

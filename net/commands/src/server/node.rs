@@ -16,86 +16,54 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("command", -1), Group::Server, ALWAYS, |_| Ok(Command::Command(CommandCommand::All)))
         .only_categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
-        .docs(
-            "2.8.13",
-            "O(N) where N is the total number of Redis commands",
-            "Get array of Redis command details",
-        ),
+        .docs("2.8.13", "O(commands)", "Describe all commands"),
     server(("command|count", 2), Group::Server, ALWAYS, |_| Ok(Command::Command(CommandCommand::Count)))
         .only_categories(&[Category::Connection])
-        .docs("2.8.13", "O(1)", "Get total number of Redis commands"),
+        .docs("2.8.13", "O(1)", "Count the commands"),
     server(("command|docs", -2), Group::Server, ALWAYS,
         |args| Ok(Command::Command(CommandCommand::Docs { names: &args[2..] })))
         .syntax("[command]...")
         .only_categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
-        .docs(
-            "7.0.0",
-            "O(N) where N is the number of commands to look up",
-            "Get array of specific Redis command documentation",
-        ),
+        .docs("7.0.0", "O(commands)", "Tell the meaning and arguments of commands"),
     server(("command|info", -2), Group::Server, ALWAYS,
         |args| Ok(Command::Command(CommandCommand::Info { names: &args[2..] })))
         .syntax("[command]...")
         .only_categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
-        .docs(
-            "2.8.13",
-            "O(N) where N is the number of commands to look up",
-            "Get array of specific Redis command details, or all when no argument is given.",
-        ),
+        .docs("2.8.13", "O(commands)", "Tell the flags and key positions of commands"),
     server(("command|list", -2), Group::Server, ALWAYS, |args| command_list(&args[2..]))
         .syntax("[FILTERBY (MODULE name|ACLCAT category|PATTERN pattern)]")
         .only_categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
-        .docs(
-            "7.0.0",
-            "O(N) where N is the total number of Redis commands",
-            "Get an array of Redis command names",
-        ),
+        .docs("7.0.0", "O(commands)", "Name the commands"),
     server(("command|getkeys", -4), Group::Server, ALWAYS,
         |args| Ok(Command::Command(CommandCommand::GetKeys { argv: &args[2..], with_flags: false })))
         .syntax("command argument...")
         .only_categories(&[Category::Connection])
-        .docs(
-            "2.8.13",
-            "O(N) where N is the number of arguments to the command",
-            "Extract keys given a full Redis command",
-        ),
+        .docs("2.8.13", "O(arguments)", "Tell which arguments of a command are keys"),
     server(("command|getkeysandflags", -4), Group::Server, ALWAYS,
         |args| Ok(Command::Command(CommandCommand::GetKeys { argv: &args[2..], with_flags: true })))
         .syntax("command argument...")
         .only_categories(&[Category::Connection])
-        .docs(
-            "7.0.0",
-            "O(N) where N is the number of arguments to the command",
-            "Extract keys and access flags given a full Redis command",
-        ),
+        .docs("7.0.0", "O(arguments)", "Tell which arguments of a command are keys, and how it uses them"),
     server(("command|help", 2), Group::Server, ALWAYS, help)
         .only_categories(&[Category::Connection])
-        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("5.0.0", "O(1)", "List the subcommands"),
     container("config", Group::Server)
-        .docs("2.0.0", "Depends on subcommand.", "A container for server configuration commands"),
+        .docs("2.0.0", "That of the subcommand", "Read and change settings"),
     server(("config|get", -3), Group::Server, OPERATOR, |args| Ok(Command::ConfigGet { patterns: &args[2..] }))
         .syntax("pattern...")
-        .docs(
-            "2.0.0",
-            "O(N) when N is the number of configuration parameters provided",
-            "Get the values of configuration parameters",
-        ),
+        .docs("2.0.0", "O(settings)", "Read the settings that match"),
     server(("config|set", -4), Group::Server, OPERATOR, |args| config_set(&args[2..]))
         .syntax("(parameter setting)...")
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .docs(
-            "2.0.0",
-            "O(N) when N is the number of configuration parameters provided",
-            "Set configuration parameters to the given values",
-        ),
+        .docs("2.0.0", "O(settings)", "Change settings"),
     server(("config|resetstat", 2), Group::Server, OPERATOR, |_| Ok(Command::ConfigResetStat))
         .with_all_shards()
-        .docs("2.0.0", "O(1)", "Reset the stats returned by INFO"),
+        .docs("2.0.0", "O(1)", "Set the counters to zero"),
     server(("config|help", 2), Group::Server, ALWAYS, help)
-        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("5.0.0", "O(1)", "List the subcommands"),
     job(("delmatch", -2), Group::Generic, Flags::WRITE)
         .syntax("pattern [DRYRUN] [PART index count]")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
@@ -115,100 +83,80 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("7.4.0", "O(N) where N is the number of nodes", "Return all that the live page shows, as JSON"),
     container("hotkeys", Group::Server)
         .ruled_like("latency")
-        .docs("8.6.0", "Depends on subcommand.", "A container for commands on hot keys"),
+        .docs("8.6.0", "That of the subcommand", "A container for commands on hot keys"),
     server(("hotkeys|get", 2), Group::Server, OPERATOR, |_| Ok(Command::HotKeysGet))
         .with_all_shards()
         .ruled_like("latency|latest")
         .tips(&["nondeterministic_output"])
-        .docs(
-            "8.6.0",
-            "O(N) where N is the number of hot keys",
-            "Returns the keys of this node that are hot now, with their rates",
-        ),
+        .docs("8.6.0", "O(hot keys)", "Returns the keys of this node that are hot now, with their rates"),
     server(("hotkeys|help", 2), Group::Server, ALWAYS, help)
         .ruled_like("latency|help")
-        .docs("8.6.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("8.6.0", "O(1)", "List the subcommands"),
     container("latency", Group::Server)
-        .docs("2.8.13", "Depends on subcommand.", "A container for latency diagnostics commands"),
+        .docs("2.8.13", "That of the subcommand", "Inspect the times of commands"),
     server(("latency|histogram", -2), Group::Server, OPERATOR,
         |args| Ok(Command::Latency(LatencyCommand::Histogram { names: &args[2..] })))
         .syntax("[command]...")
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
-        .docs(
-            "7.0.0",
-            "O(N) where N is the number of commands with latency information being retrieved.",
-            "Return the cumulative distribution of latencies of a subset of commands or all.",
-        ),
+        .docs("7.0.0", "O(commands)", "Tell how many calls took how long"),
     server(("latency|history", 3), Group::Server, OPERATOR,
         |args| Ok(Command::Latency(LatencyCommand::History { event: args[2] })))
         .syntax("event")
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
-        .docs("2.8.13", "O(1)", "Return timestamp-latency samples for the event."),
+        .docs("2.8.13", "O(1)", "List when an event was slow"),
     server(("latency|latest", 2), Group::Server, OPERATOR, |_| Ok(Command::Latency(LatencyCommand::Latest)))
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
-        .docs("2.8.13", "O(1)", "Return the latest latency samples for all events."),
+        .docs("2.8.13", "O(1)", "Tell each event's last and longest delay"),
     server(("latency|reset", -2), Group::Server, OPERATOR,
         |args| Ok(Command::Latency(LatencyCommand::Reset { events: &args[2..] })))
         .syntax("[event]...")
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
-        .docs("2.8.13", "O(1)", "Reset latency data for one or more events."),
+        .docs("2.8.13", "O(1)", "Forget the delays of some events, or of all"),
     server(("latency|help", 2), Group::Server, ALWAYS, help)
-        .docs("2.8.13", "O(1)", "Show helpful text about the different subcommands."),
+        .docs("2.8.13", "O(1)", "List the subcommands"),
     container("memory", Group::Server)
-        .docs("4.0.0", "Depends on subcommand.", "A container for memory diagnostics commands"),
+        .docs("4.0.0", "That of the subcommand", "Inspect the use of memory"),
     server(("memory|stats", 2), Group::Server, Flags::NONE, |_| Ok(Command::MemoryStats))
         .with_all_shards()
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-        .docs("4.0.0", "O(1)", "Show memory usage details"),
+        .docs("4.0.0", "O(1)", "Tell what takes this node's memory"),
     read(("memory|usage", -3), Group::Server, SLOW, Keys::One(KeySpec::at(2, &["RO"])), memory_usage)
         .syntax("key [SAMPLES count]")
-        .docs(
-            "4.0.0",
-            "O(N) where N is the length of the value",
-            "Estimate the memory usage of a key",
-        ),
+        .docs("4.0.0", "O(size) at most", "Tell how many bytes a key takes"),
     server(("memory|help", 2), Group::Server, ALWAYS, help)
-        .docs("4.0.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("4.0.0", "O(1)", "List the subcommands"),
     container("slowlog", Group::Server)
-        .docs("2.2.12", "Depends on subcommand.", "A container for slow log commands"),
+        .docs("2.2.12", "That of the subcommand", "Inspect slow commands"),
     server(("slowlog|get", -2), Group::Server, OPERATOR, |args| slowlog_get(&args[2..]))
         .syntax("[count]")
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
-        .docs(
-            "2.2.12",
-            "O(N) where N is the number of entries returned",
-            "Get the slow log's entries",
-        ),
+        .docs("2.2.12", "O(count)", "List the latest slow commands"),
     server(("slowlog|len", 2), Group::Server, OPERATOR, |_| Ok(Command::Slowlog(SlowlogCommand::Len)))
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"])
-        .docs("2.2.12", "O(1)", "Get the slow log's length"),
+        .docs("2.2.12", "O(1)", "Count the logged slow commands"),
     server(("slowlog|reset", 2), Group::Server, OPERATOR, |_| Ok(Command::Slowlog(SlowlogCommand::Reset)))
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .docs(
-            "2.2.12",
-            "O(N) where N is the number of entries in the slowlog",
-            "Clear all entries from the slow log",
-        ),
+        .docs("2.2.12", "O(entries)", "Forget the slow commands"),
     server(("slowlog|help", 2), Group::Server, ALWAYS, help)
-        .docs("6.2.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("6.2.0", "O(1)", "List the subcommands"),
     server(("info", -1), Group::Server, ALWAYS, |args| Ok(Command::Info { sections: &args[1..] }))
         .syntax("[section]...")
         .with_all_shards()
         .only_categories(&[Category::Dangerous])
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-        .docs("1.0.0", "O(1)", "Get information and statistics about the server"),
+        .docs("1.0.0", "O(1)", "Report this node's state and counters"),
     server(("debug", -2), Group::Server, OPERATOR, |args| debug(&args[1..]))
         .syntax("(SLEEP timeout|HELP)")
-        .docs("1.0.0", "Depends on subcommand.", "A container for debugging commands"),
+        .docs("1.0.0", "O(1)", "Sleep, for testing time-outs"),
     server(("time", 1), Group::Server, ALWAYS_FAST, |_| Ok(Command::Time))
         .tips(&["nondeterministic_output"])
-        .docs("2.6.0", "O(1)", "Return the current server time"),
+        .docs("2.6.0", "O(1)", "Tell the Unix time in seconds and microseconds"),
     server(("lolwut", -1), Group::Server, Flags::READONLY.and(FAST), |_| Ok(Command::Version))
         .syntax("[VERSION version]")
         .docs("5.0.0", "O(1)", "Tell the version"),
     server(("role", 1), Group::Server, SESSION.and(FAST), |_| Ok(Command::Role))
         .only_categories(&[Category::Admin, Category::Dangerous])
-        .docs("2.8.12", "O(1)", "Return the role of the instance in the context of replication"),
+        .docs("2.8.12", "O(1)", "Tell whether this is a primary, a replica or a Sentinel"),
     server(("shutdown", -1), Group::Server, OPERATOR.and(Flags::NO_MULTI).and(Flags::ALLOW_BUSY), shutdown)
         .syntax("[NOSAVE|SAVE] [NOW] [FORCE]")
         .docs("1.0.0", "O(N) where N is the number of keys that are handed over", "Stop the server"),
@@ -222,14 +170,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output"])
         .docs("1.0.0", "O(1)", "Get the Unix time of the last snapshot"),
     container("module", Group::Server)
-        .docs("4.0.0", "Depends on subcommand.", "A container for module commands"),
+        .docs("4.0.0", "That of the subcommand", "Ask for modules, of which there are none"),
     server(("module|list", 2), Group::Server, Flags::ADMIN.and(Flags::NO_SCRIPT), |_| Ok(Command::Modules))
         .tips(&["nondeterministic_output_order"])
-        .docs("4.0.0", "O(N) where N is the number of loaded modules.", "List all modules loaded by the server"),
+        .docs("4.0.0", "O(1)", "Reply with an empty list"),
     server(("module|help", 2), Group::Server, ALWAYS, help)
-        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("5.0.0", "O(1)", "List the subcommands"),
     server(("monitor", 1), Group::Server, OPERATOR, |_| Ok(Command::Monitor))
-        .docs("1.0.0", "O(1)", "Listen for all requests received by the server in real time"),
+        .docs("1.0.0", "O(1)", "Receive a line for each command of other clients"),
 ];
 
 /// SLOWLOG GET: the number of entries is 10 by default, and -1 means all.

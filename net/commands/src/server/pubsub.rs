@@ -17,114 +17,62 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |args| Ok(Command::PubSub(PubSubCommand::Subscribe { kind: ChannelKind::Channel, names: &args[1..] })))
         .syntax("channel...")
         .channels(Span::from(1, 1))
-        .docs(
-            "2.0.0",
-            "O(N) where N is the number of channels to subscribe to.",
-            "Listen for messages published to the given channels",
-        ),
+        .docs("2.0.0", "O(channels)", "Receive the messages of channels"),
     server(("unsubscribe", -1), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Unsubscribe { kind: ChannelKind::Channel, names: &args[1..] })))
         .syntax("[channel]...")
         .channels(Span::from(1, 1))
-        .docs(
-            "2.0.0",
-            "O(N) where N is the number of clients already subscribed to a channel.",
-            "Stop listening for messages posted to the given channels",
-        ),
+        .docs("2.0.0", "O(channels)", "Leave some channels, or all"),
     server(("psubscribe", -2), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Subscribe { kind: ChannelKind::Pattern, names: &args[1..] })))
         .syntax("pattern...")
         .channels(Span::from(1, 1))
-        .docs(
-            "2.0.0",
-            "O(N) where N is the number of patterns the client is already subscribed to.",
-            "Listen for messages published to channels matching the given patterns",
-        ),
+        .docs("2.0.0", "O(patterns)", "Receive the messages of all channels that match"),
     server(("punsubscribe", -1), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Unsubscribe { kind: ChannelKind::Pattern, names: &args[1..] })))
         .syntax("[pattern]...")
         .channels(Span::from(1, 1))
-        .docs(
-            "2.0.0",
-            "O(N+M) where N is the number of patterns the client is already subscribed and M is the \
-             number of total patterns subscribed in the system (by any client).",
-            "Stop listening for messages posted to channels matching the given patterns",
-        ),
+        .docs("2.0.0", "O(patterns)", "Leave some patterns, or all"),
     server(("ssubscribe", -2), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Subscribe { kind: ChannelKind::Shard, names: &args[1..] })))
         .syntax("channel...")
         .channels(Span::from(1, 1))
-        .docs(
-            "7.0.0",
-            "O(N) where N is the number of shard channels to subscribe to.",
-            "Listen for messages published to the given shard channels",
-        ),
+        .docs("7.0.0", "O(channels)", "Receive the messages of channels that belong to a slot"),
     server(("sunsubscribe", -1), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Unsubscribe { kind: ChannelKind::Shard, names: &args[1..] })))
         .syntax("[channel]...")
         .channels(Span::from(1, 1))
-        .docs(
-            "7.0.0",
-            "O(N) where N is the number of clients already subscribed to a shard channel.",
-            "Stop listening for messages posted to the given shard channels",
-        ),
+        .docs("7.0.0", "O(channels)", "Leave some channels that belong to a slot, or all"),
     server(("publish", 3), Group::PubSub, PUBSUB.and(Flags::FAST), |args| publish(args, false))
         .syntax("channel message")
         .channels(Span::one(1))
         .texts()
-        .docs(
-            "2.0.0",
-            "O(N+M) where N is the number of clients subscribed to the receiving channel and M is the \
-             total number of subscribed patterns (by any client).",
-            "Post a message to a channel",
-        ),
+        .docs("2.0.0", "O(receivers + patterns)", "Send a message, and count its receivers"),
     server(("spublish", 3), Group::PubSub, PUBSUB.and(Flags::FAST), |args| publish(args, true))
         .syntax("channel message")
         .channels(Span::one(1))
         .texts()
-        .docs(
-            "7.0.0",
-            "O(N) where N is the number of clients subscribed to the receiving shard channel.",
-            "Post a message to a shard channel",
-        ),
+        .docs("7.0.0", "O(receivers)", "Send a message on a channel that belongs to a slot"),
     container("pubsub", Group::PubSub)
-        .docs("2.8.0", "Depends on subcommand.", "A container for Pub/Sub commands"),
+        .docs("2.8.0", "That of the subcommand", "Inspect subscriptions"),
     server(("pubsub|channels", -2), Group::PubSub, PUBSUB, |args| channels(args, false))
         .syntax("[pattern]")
-        .docs(
-            "2.8.0",
-            "O(N) where N is the number of active channels, and assuming constant time pattern \
-             matching (relatively short channels and patterns)",
-            "List active channels",
-        ),
+        .docs("2.8.0", "O(channels)", "Name the channels that have subscribers"),
     server(("pubsub|help", 2), Group::PubSub, ALWAYS, help)
-        .docs("6.2.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("6.2.0", "O(1)", "List the subcommands"),
     server(("pubsub|numpat", 2), Group::PubSub, PUBSUB, |_| Ok(Command::PubSub(PubSubCommand::NumPat)))
-        .docs("2.8.0", "O(1)", "Get the count of unique patterns pattern subscriptions"),
+        .docs("2.8.0", "O(1)", "Count the patterns that have subscribers"),
     server(("pubsub|numsub", -2), Group::PubSub, PUBSUB,
         |args| Ok(Command::PubSub(PubSubCommand::NumSub { is_sharded: false, names: &args[2..] })))
         .syntax("[channel]...")
-        .docs(
-            "2.8.0",
-            "O(N) for the NUMSUB subcommand, where N is the number of requested channels",
-            "Get the count of subscribers for channels",
-        ),
+        .docs("2.8.0", "O(channels)", "Count each channel's subscribers"),
     server(("pubsub|shardchannels", -2), Group::PubSub, PUBSUB, |args| channels(args, true))
         .syntax("[pattern]")
-        .docs(
-            "7.0.0",
-            "O(N) where N is the number of active shard channels, and assuming constant time pattern \
-             matching (relatively short shard channels).",
-            "List active shard channels",
-        ),
+        .docs("7.0.0", "O(channels)", "Name the channels of SSUBSCRIBE that have subscribers"),
     server(("pubsub|shardnumsub", -2), Group::PubSub, PUBSUB,
         |args| Ok(Command::PubSub(PubSubCommand::NumSub { is_sharded: true, names: &args[2..] })))
         .syntax("[channel]...")
-        .docs(
-            "7.0.0",
-            "O(N) for the SHARDNUMSUB subcommand, where N is the number of requested shard channels",
-            "Get the count of subscribers for shard channels",
-        ),
+        .docs("7.0.0", "O(channels)", "Count the subscribers of channels of SSUBSCRIBE"),
 ];
 
 fn publish<'a>(args: &[&'a [u8]], is_sharded: bool) -> Parsed<Command<'a>> {

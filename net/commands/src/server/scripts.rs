@@ -14,16 +14,16 @@ const SCRIPT: Flags = Flags::NO_SCRIPT.and(Flags::STALE);
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     script(("eval", -3), SCRIPT, KeySpec::counted(2, &["RW", "access", "update"]))
         .syntax("script (0|numkeys key...) [argument]...")
-        .docs("2.6.0", "Depends on the script that is executed.", "Execute a Lua script server side"),
+        .docs("2.6.0", "That of the script", "Run a Lua script"),
     script(("eval_ro", -3), SCRIPT.and(Flags::READONLY), KeySpec::counted(2, &["RO", "access"]))
         .syntax("script (0|numkeys key...) [argument]...")
-        .docs("7.0.0", "Depends on the script that is executed.", "Execute a read-only Lua script server side"),
+        .docs("7.0.0", "That of the script", "Run a Lua script that may not write"),
     script(("evalsha", -3), SCRIPT, KeySpec::counted(2, &["RW", "access", "update"]))
         .syntax("sha1 (0|numkeys key...) [argument]...")
-        .docs("2.6.0", "Depends on the script that is executed.", "Execute a Lua script server side"),
+        .docs("2.6.0", "That of the script", "Run a cached script"),
     script(("evalsha_ro", -3), SCRIPT.and(Flags::READONLY), KeySpec::counted(2, &["RO", "access"]))
         .syntax("sha1 (0|numkeys key...) [argument]...")
-        .docs("7.0.0", "Depends on the script that is executed.", "Execute a read-only Lua script server side"),
+        .docs("7.0.0", "That of the script", "Run a cached script that may not write"),
     script(("fcall", -3), SCRIPT, KeySpec::counted(2, &["RW", "access", "update"]))
         .syntax("function (0|numkeys key...) [argument]...")
         .docs("7.0.0", "Depends on the function", "Call a function of a library"),
@@ -32,40 +32,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("7.0.0", "Depends on the function", "Call a function that writes nothing"),
     container("script", Group::Scripting)
         .only_categories(&[])
-        .docs("2.6.0", "Depends on subcommand.", "A container for Lua scripts management commands"),
+        .docs("2.6.0", "That of the subcommand", "Manage cached and running scripts"),
     server(("script|exists", -3), Group::Scripting, Flags::NO_SCRIPT,
         |args| Ok(Command::Script(ScriptCommand::Exists { digests: &args[2..] })))
         .syntax("sha1...")
         .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"])
-        .docs(
-            "2.6.0",
-            "O(N) with N being the number of scripts to check (so checking a single script is an O(1) operation).",
-            "Check existence of scripts in the script cache.",
-        ),
+        .docs("2.6.0", "O(scripts)", "Tell which scripts are cached"),
     server(("script|flush", -2), Group::Scripting, Flags::NO_SCRIPT, flush)
         .syntax("[ASYNC|SYNC]")
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .docs(
-            "2.6.0",
-            "O(N) with N being the number of scripts in cache",
-            "Remove all the scripts from the script cache.",
-        ),
+        .docs("2.6.0", "O(scripts)", "Forget all cached scripts"),
     server(("script|help", 2), Group::Scripting, ALWAYS, help)
-        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("5.0.0", "O(1)", "List the subcommands"),
     server(("script|kill", 2), Group::Scripting, Flags::NO_SCRIPT.and(Flags::ALLOW_BUSY),
         |_| Ok(Command::Script(ScriptCommand::Kill)))
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
-        .docs("2.6.0", "O(1)", "Kill the script currently in execution."),
+        .docs("2.6.0", "O(1)", "End running scripts that have not written"),
     server(("script|load", 3), Group::Scripting, SCRIPT,
         |args| Ok(Command::Script(ScriptCommand::Load { text: args[2] })))
         .syntax("script")
         .texts()
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .docs(
-            "2.6.0",
-            "O(N) with N being the length in bytes of the script body.",
-            "Load the specified Lua script into the script cache.",
-        ),
+        .docs("2.6.0", "O(bytes)", "Cache a script, and reply with its SHA-1"),
 ];
 
 /// Reads EVAL, FCALL and their forms. The script is followed by the number of keys, the keys, and the other arguments.

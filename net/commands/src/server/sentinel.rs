@@ -11,7 +11,7 @@ const RULE: &str = "cluster|shards";
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     container("sentinel", Group::Cluster)
         .ruled_like(RULE)
-        .docs("2.8.4", "Depends on subcommand.", "A container for the commands of Sentinel's clients"),
+        .docs("2.8.4", "That of the subcommand", "A container for the commands of Sentinel's clients"),
     server(("sentinel|get-master-addr-by-name", 3), Group::Cluster, ALWAYS,
         |args| Ok(Command::Sentinel(SentinelCommand::Address, Some(args[2]))))
         .syntax("name")
@@ -45,5 +45,5 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("6.2.0", "O(N) where N is the number of nodes", "Get the id of this node"),
     server(("sentinel|help", 2), Group::Cluster, ALWAYS, help)
         .ruled_like(RULE)
-        .docs("6.2.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("6.2.0", "O(1)", "List the subcommands"),
 ];

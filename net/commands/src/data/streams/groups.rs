@@ -19,7 +19,7 @@ const NO_KEY: CommandError = CommandError::Other(
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     container("xgroup", Group::Stream)
         .only_categories(&[])
-        .docs("5.0.0", "Depends on subcommand.", "A container for commands on consumer groups"),
+        .docs("5.0.0", "That of the subcommand", "A container for commands on consumer groups"),
     write(("xgroup|create", -5), Group::Stream, STORES, Repeat::Never, INSERTED, |call| put(call, true))
         .syntax("key group (id|$) [MKSTREAM] [ENTRIESREAD count]")
         .docs("5.0.0", "O(log² N)", "Add a consumer group"),
@@ -37,7 +37,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key group consumer")
         .docs("5.0.0", "O(log² N) for each pending entry", "Remove a consumer with its pending entries"),
     server(("xgroup|help", 2), Group::Stream, ALWAYS, help)
-        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("5.0.0", "O(1)", "List the subcommands"),
 ];
 
 /// CREATE and SETID.

@@ -18,7 +18,7 @@ const INSPECTED: Keys = Keys::One(KeySpec::at(2, &["RO", "access"]));
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     container("xinfo", Group::Stream)
         .only_categories(&[])
-        .docs("5.0.0", "Depends on subcommand.", "A container for commands that describe a stream"),
+        .docs("5.0.0", "That of the subcommand", "A container for commands that describe a stream"),
     read(("xinfo|stream", -3), Group::Stream, SLOW, INSPECTED, describe_stream)
         .syntax("key [FULL [COUNT count]]")
         .docs("5.0.0", "O(log² N) for each group and each entry that is shown", "Describe a stream"),
@@ -30,7 +30,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .tips(ANY_OUTPUT)
         .docs("5.0.0", "O(log² N) for each consumer", "Describe a group's consumers"),
     server(("xinfo|help", 2), Group::Stream, ALWAYS, help)
-        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+        .docs("5.0.0", "O(1)", "List the subcommands"),
 ];
 
 /// Writes the name of a map's field; its value follows.
