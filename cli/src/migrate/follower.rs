@@ -91,12 +91,16 @@ impl<'p> Follower<'p> {
             if Instant::now() >= upkeep_at {
                 self.apply()?;
                 self.loader.target.keep_alive()?;
+                let is_ending = self.progress.is_ending.load(Relaxed);
                 let source_offset = self.keep_up()?;
                 upkeep_at = Instant::now() + UPKEEP_GAP;
-                if self.progress.is_ending.load(Relaxed) {
-                    let (offset, since) =
-                        *end.get_or_insert_with(|| (source_offset, Instant::now()));
-                    if self.replica.offset >= offset
+                if is_ending {
+                    let (offset, since) = end.get_or_insert_with(|| (None, Instant::now()));
+                    *offset = offset.or(source_offset);
+                    if offset.is_none() && since.elapsed() > PATIENCE {
+                        return Err(self.replica.loss("before it had named its last write"));
+                    }
+                    if offset.is_some_and(|offset| self.replica.offset >= offset)
                         && (self.doubts.count() == 0 || since.elapsed() > PATIENCE)
                     {
                         for (_, key) in self.doubts.names() {
@@ -153,8 +157,8 @@ impl<'p> Follower<'p> {
         Ok(self.source.as_mut().expect("it is connected"))
     }
 
-    /// Acknowledges, asks for doubtful keys and shows the lag. Returns the source's offset.
-    fn keep_up(&mut self) -> Done<u64> {
+    /// Acknowledges, asks for doubtful keys and shows the lag. Returns the source's offset, if it answers.
+    fn keep_up(&mut self) -> Done<Option<u64>> {
         if self.doubts.count() > DOUBTS_MAX {
             return Err(Failure::Other(
                 "the target refuses too many writes, or is too far behind".into(),
@@ -170,7 +174,7 @@ impl<'p> Follower<'p> {
             // The connection for writes will tell whether the source is gone.
             Err(Failure::Node(NodeError::Connection { .. } | NodeError::Silent(_))) => {
                 self.source = None;
-                return Ok(self.replica.offset);
+                return Ok(None);
             }
             other => other?,
         };
@@ -180,7 +184,7 @@ impl<'p> Follower<'p> {
             keys_count: self.doubts.count(),
         };
         self.progress.set_lag(self.replica.node.address(), lag);
-        Ok(offset)
+        Ok(Some(offset))
     }
 
     fn take(&mut self, args: &[&[u8]]) -> Done {

@@ -38,7 +38,9 @@ impl KeyCopy {
     pub(super) fn fetch(source: &mut Pipeline, names: &[Name]) -> Done<Vec<Self>> {
         let mut copies = Vec::new();
         for names in names.chunk_by(|one, two| one.0 == two.0) {
-            source.select(names[0].0)?;
+            if let Some(text) = source.try_select(names[0].0)? {
+                return Err(source.node.refused(text).into());
+            }
             for (_, key) in names {
                 let commands: [&[&[u8]]; 6] = [
                     &[b"MULTI"],

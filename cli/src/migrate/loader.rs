@@ -175,7 +175,10 @@ impl<'p> Loader<'p> {
         if is_over(entry) {
             self.leave_out("");
         } else if !self.target.select(entry.database)? {
-            self.leave_out(&format!("the target has no database {}", entry.database));
+            self.leave_out(&format!(
+                "the target has no database {}, or forbids SELECT",
+                entry.database
+            ));
         }
         Ok(())
     }

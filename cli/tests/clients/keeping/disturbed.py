@@ -88,3 +88,21 @@ def a_slot_moves_without_keys(context):
         for node in source.nodes:
             node.call("CLUSTER", "SETSLOT", 0, "NODE", heir)
         require_end(followers, 3, "resharding")
+
+
+@check(timeout=60, **ONCE)
+def a_switch_waits_for_the_last_write(context):
+    """Also if the connection on which it asks for that breaks just then."""
+    with context.serve_referee() as source, Connection(source.port) as link, context.serve() as server, Connection(server.port) as target:
+        link.ok("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+        follower = following(context, source.port, server.port)
+        wait_until(lambda: is_following(follower), 30, "it follows")
+        follower.signal(signal.SIGSTOP)
+        for number in range(2_000):
+            link.ok("SET", number, 1)
+        link.ok("CLIENT", "KILL", "TYPE", "normal")
+        time.sleep(1.2)
+        follower.signal(signal.SIGINT)
+        follower.signal(signal.SIGCONT)
+        require(follower.wait(30) == 0, follower.log_tail())
+        require(target.call("DBSIZE") == 2_000, f"it has copied {target.call('DBSIZE')} keys")
