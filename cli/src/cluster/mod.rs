@@ -32,7 +32,7 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Compare the digests of all copies of every range; exit with 1 if any differ
+    /// Compare the digests of the reachable copies of every range; exit with 1 if any differ or can't be compared
     Verify {
         #[command(flatten)]
         target: Target,
@@ -77,6 +77,7 @@ enum Command {
     },
     /// Spread the keys over all nodes, or bring them together on one, while the cluster serves
     Layout {
+        /// The new layout
         layout: LayoutName,
         #[command(flatten)]
         target: Target,

@@ -12,6 +12,8 @@ use crate::tool::Ending;
 const DRAIN_STALL_MAX: Duration = Duration::from_secs(45);
 /// A node repeats its failover request for ten seconds.
 const FAILOVER_MAX: Duration = Duration::from_secs(20);
+/// CLUSTER BRANCH holds for so long.
+const BRANCH_MAX: Duration = Duration::from_secs(10);
 
 /// Whether to start or cancel moves.
 pub(super) enum Moves {
@@ -167,6 +169,9 @@ pub(super) fn watch_moves(mut node: Node, is_cancelled: bool) -> Result<Ending, 
 
 /// Sends CLUSTER ADOPT. The node must be the founder of the branch.
 pub(super) fn adopt(mut node: Node) -> Result<Ending, NodeError> {
+    if node.status()?.refuses_writes {
+        node = found_branch(node)?;
+    }
     let status = node.status()?;
     let founder = status.branch_founder.as_ref();
     if let Some(founder) = founder.filter(|founder| **founder != status.node) {
@@ -178,6 +183,29 @@ pub(super) fn adopt(mut node: Node) -> Result<Ending, NodeError> {
     node.ask::<()>(&["ADOPT"])?;
     println!("adopted: this side of the partition is now a separate cluster with a new ID");
     Ok(Ending::Well)
+}
+
+/// Makes the nodes of a side with `--minority refuse` form a branch, and returns its founder.
+fn found_branch(mut node: Node) -> Result<Node, NodeError> {
+    let members = node
+        .status()?
+        .members
+        .into_iter()
+        .filter(|member| member.heard);
+    let mut side = members
+        .map(|member| node.another(&member.address()))
+        .collect::<Result<Vec<_>, _>>()?;
+    // The founder is the most senior, and goes last so that the others answer it.
+    side.iter_mut()
+        .rev()
+        .try_for_each(|one| one.ask::<()>(&["BRANCH"]))?;
+    let started = Instant::now();
+    for one in &mut side {
+        while one.status()?.branch_founder.is_none() && started.elapsed() < BRANCH_MAX {
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+    Ok(side.into_iter().next().unwrap_or(node))
 }
 
 impl Status {

@@ -14,6 +14,7 @@ pub(super) struct Status {
     pub(super) epoch: u64,
     pub(super) node: String,
     pub(super) provisional: bool,
+    pub(super) refuses_writes: bool,
     pub(super) branch_founder: Option<String>,
     pub(super) draining: bool,
     pub(super) failing_over: bool,
@@ -307,6 +308,7 @@ pub(super) mod tests {
             layout: None,
             sole_primary: None,
             inexact_failovers: 0,
+            refuses_writes: false,
             members: vec![member("a", 7_000), member("b", 7_010)],
             moves: Moves {
                 paused: false,

@@ -301,3 +301,18 @@ def the_first_at_a_new_address(context):
 if __name__ == "__main__":
     import run
     sys.exit(run.main(module="cluster_return"))
+
+
+@check(timeout=90, shards=(1,), only="fulmar")
+def a_refusing_side_is_adopted(context):
+    """Two of five are left, and keep the keys that they have."""
+    with Cluster(context, 5, minority="refuse") as cluster:
+        left = cluster.nodes[3:]
+        keys = [cluster.key_of(node) for node in left]
+        require(left[0].call("MSET", keys[0], "kept", keys[1], "kept") == b"OK", "MSET")
+        for node in cluster.nodes[:3]:
+            node.kill()
+        wait_until(lambda: all(node.status()["refuses_writes"] for node in left), 10, "the quorum is missed")
+        cluster.operator("adopt", node=left[1])
+        wait_until(lambda: all(len(node.status()["members"]) == 2 for node in left), 10, "a cluster of two")
+        wait_until(lambda: [left[0].call("APPEND", key, "") for key in keys] == [4, 4], 10, "the keys can be written")

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::timing::{GATHER_MS, RESEND_MS};
+use super::timing::{GATHER_MS, OPERATOR_REQUEST_MS, RESEND_MS};
 use super::{Coordinator, Event, Minority};
 use crate::decision::{Change, successor};
 use crate::message::{Envelope, Message, Position};
@@ -33,6 +33,8 @@ pub(super) struct Branches {
     /// The ranges that had no whole copy on that side. They are lost if the branch is adopted.
     missing_ranges: u32,
     adopted: Option<Adopted>,
+    /// Until then an operator overrules [`Minority::Refuse`].
+    allowed_until: Time,
 }
 
 /// A branch that became a cluster, to be told to members that missed it.
@@ -54,7 +56,7 @@ pub(super) struct Gathering {
 
 impl Branches {
     pub(super) fn handle_topology(&mut self) {
-        self.count = 0;
+        (self.count, self.allowed_until) = (0, Time(0));
         self.side.clear();
     }
 }
@@ -91,9 +93,18 @@ impl Coordinator {
         }
     }
 
+    /// Lets this node found or join a branch in the next seconds, whatever it is set to do without a quorum.
+    pub fn allow_branch(&mut self, now: Time) {
+        self.branches.allowed_until = now.plus_ms(OPERATOR_REQUEST_MS);
+    }
+
+    fn may_branch(&self) -> bool {
+        self.config.minority == Minority::Serve || self.now < self.branches.allowed_until
+    }
+
     /// Whether this node is in the minority, and is to serve.
     fn is_cut_off(&self, topology: &Topology) -> bool {
-        self.config.minority == Minority::Serve
+        self.may_branch()
             && self.is_voter()
             && self.is_quorum_lost(self.now)
             && !self.is_behind()
@@ -175,7 +186,7 @@ impl Coordinator {
         };
         // This node may notice somewhat later that it is cut off.
         let is_senior = topology.rank(from) <= topology.rank(self.me);
-        if is_senior && self.config.minority == Minority::Serve {
+        if is_senior && self.may_branch() {
             self.answer_gather(from, count, silent);
         }
     }

@@ -29,7 +29,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key expected")
         .values(Span::one(2))
         .ruled_like("getdel")
-        .docs("9.0.0", "O(1)", "Delete key if value matches string."),
+        .docs("9.0.0", "O(bytes)", "Delete key if value matches string."),
     write(("delex", -2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "delete"]), del_if)
         .syntax("key [IFEQ expected|IFNE expected|IFDEQ digest|IFDNE digest]")
         .values(Span::one(3))

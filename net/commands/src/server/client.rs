@@ -4,7 +4,6 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number;
 
 use super::ConnectionCommand as Command;
-use super::cluster::FULMAR;
 use super::{ClientAttribute, ClientCommand, ClientFilter, ClientKind, Replying, help};
 use crate::arguments::is;
 use crate::table::declare::*;

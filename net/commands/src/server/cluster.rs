@@ -14,8 +14,6 @@ const CLUSTER_OPERATOR: Flags = Flags::ADMIN.and(Flags::STALE);
 const CLUSTER_CHANGE: Flags = CLUSTER_OPERATOR.and(Flags::NO_ASYNC_LOADING);
 const BETWEEN_NODES: Flags = Flags::ADMIN.and(Flags::NO_SCRIPT).and(FAST);
 const GUARDED: Keys = Keys::One(KeySpec::at(2, &["RW", "update"]));
-/// The `since` of commands that Redis does not have.
-pub(super) const FULMAR: &str = "";
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -99,6 +97,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("cluster|adopt", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Adopt)))
         .ruled_like("cluster|failover")
         .docs(FULMAR, "O(1)", "Makes the branch of a side without a quorum a cluster of its own"),
+    server(("cluster|branch", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Branch)))
+        .ruled_like("cluster|failover")
+        .docs(FULMAR, "O(1)", "Lets this node join a branch in the next 10 seconds, despite --minority refuse"),
     server(("cluster|digest", -3), Group::Cluster, CLUSTER_OPERATOR.and(Flags::NO_MULTI),
         |args| Ok(Command::Cluster(ClusterCommand::Digest { ranges: &args[2..] })))
         .syntax("range...")

@@ -231,6 +231,8 @@ pub enum ClusterCommand<'a> {
     Plain,
     /// CLUSTER ADOPT
     Adopt,
+    /// CLUSTER BRANCH
+    Branch,
     /// CLUSTER LAYOUT SPREAD|WHOLE \[FORCE\]
     Layout(fulmar_cluster::Layout),
     /// CLUSTER REBALANCE \[LIMIT count | CANCEL\]

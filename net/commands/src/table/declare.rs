@@ -9,6 +9,9 @@ use super::{CommandId, Handler, Scope};
 pub(crate) use crate::arguments::Parsed;
 pub(crate) use crate::call::{Call, Replied};
 
+/// The `since` of subcommands that Redis does not have.
+pub(crate) const FULMAR: &str = "";
+
 /// Its time grows with its data.
 pub(crate) const SLOW: Flags = Flags::NONE;
 pub(crate) const FAST: Flags = Flags::FAST;

@@ -40,7 +40,7 @@ pub struct CommandSpec {
     pub(super) categories: u32,
     /// If Redis does not have it: the command whose access rules apply to it, unless a rule names it. So rules mean
     /// the same in both, and Redis can read a user file that is written here.
-    pub(crate) ruled_like: Option<&'static str>,
+    pub ruled_like: Option<&'static str>,
     /// The first version of Redis that had it.
     pub since: &'static str,
     /// What the command costs.

@@ -161,6 +161,10 @@ pub(super) fn answer(
             node.submit(AdminRequest::Adopt)?;
             reply.ok();
         }
+        ClusterCommand::Branch => {
+            node.submit(AdminRequest::Branch)?;
+            reply.ok();
+        }
         ClusterCommand::Drain => {
             node.process().leave();
             reply.ok();

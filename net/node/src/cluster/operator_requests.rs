@@ -22,6 +22,8 @@ pub(crate) enum AdminRequest {
     Leave,
     /// Make the branch that was founded here a cluster of its own.
     Adopt,
+    /// Serve without a quorum, so that there is a branch to adopt.
+    Branch,
     /// Change how ranges are moved.
     Rebalance(Moves),
     /// Become the primary of all ranges of which this node has replicas.

@@ -346,6 +346,7 @@ impl<'n> Control<'n> {
                     }
                 }
                 AdminRequest::Rebalance(moves) => self.coordinator.handle_rebalance(now, moves),
+                AdminRequest::Branch => self.coordinator.allow_branch(now),
                 AdminRequest::Layout(layout) => self.coordinator.handle_layout(now, layout),
                 AdminRequest::FailOver => {
                     self.coordinator.handle_fail_over(now);
