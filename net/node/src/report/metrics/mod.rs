@@ -125,7 +125,7 @@ const TOTALS: [(&str, &str, Read); 22] = [
     }),
     (
         "flushed_items",
-        "Items dropped by FLUSHALL and FLUSHDB",
+        "Items dropped by a flush, or with this node's copy of a range",
         |_, stats| stats.flushed,
     ),
     (
@@ -136,7 +136,12 @@ const TOTALS: [(&str, &str, Read); 22] = [
 ];
 
 /// Gauges.
-const LEVELS: [(&str, &str, Read); 11] = [
+const LEVELS: [(&str, &str, Read); 12] = [
+    (
+        "memory_used_bytes",
+        "Memory of items, index and buffers; its sum is used_memory in INFO",
+        |_, stats| super::info::used_bytes(stats),
+    ),
     ("items", "Items held", |_, stats| stats.items),
     (
         "items_with_ttl",
@@ -168,7 +173,7 @@ const LEVELS: [(&str, &str, Read); 11] = [
     // version.
     (
         "pages_total",
-        "Pages of 64 KiB that may hold items now",
+        "An older name of fulmar_pages",
         |_, stats| stats.pages_total,
     ),
     ("index_bytes", "Memory of the index", |_, stats| {
@@ -304,7 +309,11 @@ fn register_hot_keys(process: &Process, user: Option<&User>, registry: &mut Regi
             writes.get_or_create(&label).set(hot.writes_per_second);
         }
     }
-    registry.register("hot_key_reads", "Reads per second of a hot key", reads);
+    registry.register(
+        "hot_key_reads",
+        "Reads per second of a hot key; outside database 0 it has the label db",
+        reads,
+    );
     registry.register("hot_key_writes", "Writes per second of a hot key", writes);
 }
 

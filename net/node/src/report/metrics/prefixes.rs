@@ -28,17 +28,29 @@ pub(super) fn register(process: &Process, user: Option<&User>, registry: &mut Re
             "Estimated memory of the keys with a pattern",
             Figure::Bytes,
         ),
-        ("prefix_keys", "Their estimated number", Figure::Keys),
-        ("prefix_reads", "Their reads per second", Figure::Reads),
+        (
+            "prefix_keys",
+            "Estimated number of keys with a pattern",
+            Figure::Keys,
+        ),
+        (
+            "prefix_reads",
+            "Reads per second of keys with a pattern",
+            Figure::Reads,
+        ),
         (
             "prefix_hits",
-            "Their reads per second that found a key",
+            "Hits per second on keys with a pattern",
             Figure::Hits,
         ),
-        ("prefix_writes", "Their writes per second", Figure::Writes),
+        (
+            "prefix_writes",
+            "Writes per second of keys with a pattern",
+            Figure::Writes,
+        ),
         (
             "prefix_evictions",
-            "Their evictions per second",
+            "Evictions per second of keys with a pattern",
             Figure::Evictions,
         ),
     ] {
