@@ -48,9 +48,9 @@ def crc16(data):
 class Server:
     """One node."""
 
-    def __init__(self, binary, directory, port, cpu, *flags, is_peer=False):
+    def __init__(self, binary, directory, port, cpu, *flags, is_peer=False, shards=1):
         self.port = port
-        command = [binary, "serve", "--port", str(port), "--http-port", "0", "--shards", "1",
+        command = [binary, "serve", "--port", str(port), "--http-port", "0", "--shards", str(shards),
                    "--cpus", str(cpu), "--max-memory", "256MiB", *flags]
         if is_peer:
             command = ["taskset", "-c", str(cpu), binary, "--port", str(port), "--bind", "127.0.0.1", "--save", "",

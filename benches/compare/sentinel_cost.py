@@ -42,7 +42,7 @@ def master_of(sentinel: redis.Redis) -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def deployment(binary: str, is_peer: bool, port: int) -> Iterator[tuple[list[Server], redis.Redis]]:
+def deployment(binary: str, is_peer: bool, port: int, shards: int) -> Iterator[tuple[list[Server], redis.Redis]]:
     """The primary and its replica, and a Sentinel that outlives the primary."""
     with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as running:
         directory, servers = pathlib.Path(name), []
@@ -57,7 +57,7 @@ def deployment(binary: str, is_peer: bool, port: int) -> Iterator[tuple[list[Ser
             else:
                 flags = ["--cluster", "--layout", "whole", "--sentinel-port", str(port + 30 + number), "--node-dir", str(number),
                          *(["--join", f"127.0.0.1:{port + 10_000}"] if number else [])]
-            servers.append(Server(binary, directory, port + 10 * number, min(number, 1), *flags, is_peer=is_peer))
+            servers.append(Server(binary, directory, port + 10 * number, min(number, 1), *flags, is_peer=is_peer, shards=shards))
             stop_later(servers[-1].process)
             if number:
                 wait_for(lambda: b"state=online" in servers[0].ask("INFO", "replication"))
@@ -91,11 +91,12 @@ def main() -> None:
     parser.add_argument("binary")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--failovers", type=int, default=5)
+    parser.add_argument("--shards", type=int, default=1, help="of each node; they share its CPU")
     parser.add_argument("--port", type=int, default=7600)
     options = parser.parse_args()
     if not (valkey := peers.binary("valkey")):
         raise SystemExit("Valkey is not to be had; see peers.py")
-    subjects = {"Fulmar": (os.path.abspath(options.binary), False, options.port), "Valkey": (valkey, True, options.port + 40)}
+    subjects = {"Fulmar": (os.path.abspath(options.binary), False, options.port, options.shards), "Valkey": (valkey, True, options.port + 40, 1)}
     for name, subject in subjects.items() if options.failovers else ():
         times = []
         for _ in range(options.failovers):
