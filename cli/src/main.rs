@@ -61,13 +61,19 @@ enum Command {
     Import(migrate::Import),
     /// Write all keys to an RDB file that Redis and Valkey load; exit with 1 if keys were left out.
     Export(migrate::Export),
+    /// Print a redis.conf as a configuration file of Fulmar; exit with 1 if some lines need a decision.
+    Convert {
+        /// A configuration of Redis, Valkey or Sentinel
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
     /// Delete the keys of all nodes that match a pattern.
     Drop(drop::Arguments),
     /// Show traffic, memory, prefixes and nodes live.
     Top(top::Arguments),
     /// Estimate how many nodes a workload needs.
     Plan(plan::Arguments),
-    /// Check whether a server responds; exit with 0 if it does, 3 if not.
+    /// Check whether a server responds; exit with 0 if it does, 3 if not or if it refuses.
     Ping(ping::Arguments),
     /// Print a shell completion script.
     Completions {
@@ -122,6 +128,9 @@ fn main() -> ExitCode {
         Some(Command::Cluster(arguments)) => return tool::exit_code(cluster::run(&arguments)),
         Some(Command::Import(arguments)) => return tool::exit_code(arguments.run()),
         Some(Command::Export(arguments)) => return tool::exit_code(arguments.run()),
+        Some(Command::Convert { file }) => {
+            return tool::exit_code(settings::redis_conf::convert(&file));
+        }
         Some(Command::Drop(arguments)) => return tool::exit_code(arguments.run()),
         Some(Command::Top(arguments)) => return tool::exit_code(arguments.run()),
         Some(Command::Plan(arguments)) => return plan::run(&arguments),

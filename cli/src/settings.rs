@@ -11,6 +11,7 @@ mod merge;
 mod parameters;
 mod password;
 mod permissions;
+pub(crate) mod redis_conf;
 mod reload;
 mod resolve;
 mod snapshots;
@@ -144,7 +145,7 @@ pub(crate) struct Settings {
     /// Port for HTTP; 0 disables it [default: 8379]
     #[arg(long, env = "FULMAR_HTTP_PORT")]
     http_port: Option<u16>,
-    /// Names to accept in the HTTP Host header, in addition to localhost and the bound addresses
+    /// Names to accept in the HTTP Host header, in addition to localhost, the bound addresses and --announce
     #[arg(
         long,
         value_name = "NAME",
@@ -152,13 +153,14 @@ pub(crate) struct Settings {
         env = "FULMAR_HTTP_HOSTS"
     )]
     http_hosts: Option<Vec<String>>,
-    /// Number of shards, each with its own thread [default: one per available CPU]
+    /// Number of shards, each with its own thread [default: one per available CPU, fewer if memory is short]
     #[arg(long, value_name = "N", env = "FULMAR_SHARDS")]
     shards: Option<u16>,
     /// Pin shard threads round-robin to these dedicated CPUs, such as 0,2-5 [default: threads run on any allowed CPU]
     #[arg(long, value_name = "LIST", env = "FULMAR_CPUS")]
     cpus: Option<String>,
-    /// Memory limit for data and connections, such as 512MiB [default: half of the machine's memory or cgroup limit]
+    /// Memory limit for data and connections, such as 512MiB
+    /// [default: up to half of the machine's memory or cgroup limit]
     #[arg(long, value_name = "SIZE", env = "FULMAR_MAX_MEMORY")]
     max_memory: Option<Size>,
     /// Number of databases for SELECT, at most 31; a cluster has one, or 16 with --layout whole [default: 16]
@@ -186,7 +188,7 @@ pub(crate) struct Settings {
     /// Which keys to evict when memory is full [default: lru]
     #[arg(long, value_name = "POLICY", env = "FULMAR_EVICTION")]
     eviction: Option<EvictionPolicy>,
-    /// Directory for a snapshot of all data, which is written at each stop and loaded at each start
+    /// Directory for a snapshot of all data, which is normally written when stopping and loaded when starting
     #[arg(long, value_name = "DIR", env = "FULMAR_SNAPSHOT_DIR")]
     #[arg(value_parser = OsStringValueParser::new().map(PathBuf::from))]
     #[serde(serialize_with = "file::path_text")]
@@ -216,7 +218,8 @@ pub(crate) struct Settings {
     /// copies [default: 250]
     #[arg(long, value_name = "MS", env = "FULMAR_HOT_COPY_MS")]
     hot_copy_ms: Option<u16>,
-    /// Disconnect clients that have been idle this long; 0 means never [default: 0]
+    /// Disconnect clients that have been idle this long, unless they are blocked or subscribed; 0 means never
+    /// [default: 0]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_TIMEOUT")]
     timeout: Option<i64>,
     /// Publish keyspace events of these classes, such as Ex, as in Redis [default: no events]
@@ -280,7 +283,8 @@ pub(crate) struct Settings {
     /// TCP and UDP port for traffic between nodes [default: the RESP port + 10000]
     #[arg(long, value_name = "PORT", env = "FULMAR_CLUSTER_PORT")]
     cluster_port: Option<u16>,
-    /// Port advertised to cluster clients; 0 advertises the RESP port [default: the RESP port + 10001]
+    /// Port advertised to cluster clients; 0 advertises the RESP port
+    /// [default: the RESP port + 10001; 0 if that is taken or --announce has a port]
     #[arg(long, value_name = "PORT", env = "FULMAR_CLUSTER_CLIENT_PORT")]
     cluster_client_port: Option<u16>,
     /// Advertise each core to cluster clients as a primary, at the ports after --cluster-client-port; implies --cluster
@@ -334,7 +338,7 @@ pub(crate) struct Settings {
     /// A node gives up its ranges when one of its cores is stuck for this long, even in a command [default: 60]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_HANG_TIMEOUT")]
     hang_timeout: Option<NonZeroU32>,
-    /// Slow writers down so that living replicas stay this close, which bounds what a failover loses; 0 means never
+    /// Slow writers down so that answering replicas stay this close, which bounds what a failover loses; 0 means never
     /// [default: 250]
     #[arg(long, value_name = "MS", env = "FULMAR_MAX_REPLICA_LAG_MS")]
     max_replica_lag_ms: Option<u32>,

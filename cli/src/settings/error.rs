@@ -22,6 +22,10 @@ pub(crate) enum SettingsError {
         column: usize,
         what: String,
     },
+    #[error("{path} is a configuration of Redis. Here it reads:\n\n{lines}\n`fulmar convert {path} > fulmar.toml` writes that for --config", path = path.display())]
+    RedisConf { path: PathBuf, lines: String },
+    #[error("{} is not a configuration of Redis", .0.display())]
+    NoRedisConf(PathBuf),
     #[error("--cpus {0}: expected numbers and ranges, such as 0,2-5")]
     CpuList(String),
     #[error("--cpus: CPU {cpu} is not among those this process may use: {allowed:?}")]

@@ -10,18 +10,28 @@ use serde::{Deserializer, Serialize, Serializer};
 use toml::Spanned;
 use toml::de::DeTable;
 
+use super::redis_conf::Translation;
 use super::reload::by_name;
 use super::{Settings, SettingsError};
 
-/// Reads a file's settings.
-pub(super) fn read(path: &Path) -> Result<Settings, SettingsError> {
+pub(super) fn read_text(path: &Path) -> Result<String, SettingsError> {
     let bytes = fs::read(path).map_err(|error| SettingsError::File {
         path: path.into(),
         error,
     })?;
-    let text = decode(&bytes).map_err(|(before, what)| mistake(path, &before, what.into()))?;
-    let text = with_underscores(&text);
+    decode(&bytes).map_err(|(before, what)| mistake(path, &before, what.into()))
+}
+
+/// Reads a file's settings.
+pub(super) fn read(path: &Path) -> Result<Settings, SettingsError> {
+    let text = with_underscores(&read_text(path)?);
     toml::from_str(&text).map_err(|error| {
+        if let Some(translation) = Translation::of(&text) {
+            return SettingsError::RedisConf {
+                path: path.into(),
+                lines: translation.text(false),
+            };
+        }
         let start = error.span().map_or(0, |span| span.start);
         let (before, rest) = text.split_at_checked(start).unwrap_or_default();
         let mut message = error.message().trim().replace('\n', ", ");

@@ -78,7 +78,7 @@ pub use self::boot::member::MemberParts;
 pub use self::boot::{Boot, BootError, Ports};
 pub use self::client::service::Port;
 pub use self::config::bind::{Bind, BindAddress, BindError};
-pub use self::config::buffer_limit::BufferLimit;
+pub use self::config::buffer_limit::{BufferLimit, memory_bytes};
 pub use self::config::change::{ConfigChange, TlsFile};
 pub use self::config::cluster::{ClusterConfig, Minority};
 pub use self::config::endpoint::{Endpoint, NoEndpoint};

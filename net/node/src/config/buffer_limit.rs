@@ -86,7 +86,7 @@ pub(crate) fn parse(
 
 /// Parses a number of bytes as Redis does: the units of `100mb` are powers of 1,024, those of `100m` powers
 /// of 1,000.
-pub(crate) fn memory_bytes(text: &[u8]) -> Option<u64> {
+pub fn memory_bytes(text: &[u8]) -> Option<u64> {
     let digits = { text.iter() }
         .take_while(|byte| byte.is_ascii_digit())
         .count();
