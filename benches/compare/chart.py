@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Draws the server CPU per command from the results of compare.py, as SVG.
 
-    compare.py --only p1 --json results.json && chart.py results.json > docs/cpu.svg
+    compare.py --only p1 --json results.json && chart.py results.json > docs/reference/cpu.svg
 """
 
 import json

@@ -126,7 +126,7 @@ class Bench:
         self.lost += len((missing | later) - without_copy)
 
     def rolling(self) -> None:
-        """Restarts each node as described in docs/operations.md."""
+        """Restarts each node as described in docs/tasks/upgrade.md."""
         write_all(self.cluster, self.keys, wait=REPLICAS)
         times = [time.monotonic()]
         for node in self.nodes:

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the server CPU of all commands on data with that of Redis 8 and Valkey 9, at three sizes.
 
-    sweep.py --chart docs/sweep.svg           all rows; fails if the server has a command that no row has
+    sweep.py --chart docs/reference/sweep.svg           all rows; fails if the server has a command that no row has
     sweep.py --only PF --sizes 1000           some of them
 
 The servers take turns on CPU 0. One client sends each row up to 64 times in a pipeline. A figure is the lowest of its rounds.

@@ -12,6 +12,8 @@ mod node;
 mod notify;
 mod ping;
 mod plan;
+#[cfg(test)]
+mod reference;
 mod settings;
 mod size;
 mod tool;

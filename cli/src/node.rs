@@ -47,7 +47,9 @@ pub(crate) enum NodeError {
     #[error("{address} refuses: {text}")]
     Refused { address: String, text: String },
     /// This version of the program does not understand the reply.
-    #[error("{0} sent a reply that this version does not understand")]
+    #[error(
+        "{0} sent a reply that this version does not understand; if that port has TLS, use --tls"
+    )]
     Unknown(String),
     /// Signals can't be caught.
     #[error("cannot wait for signals: {0}")]

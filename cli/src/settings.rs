@@ -34,6 +34,8 @@ pub(crate) use error::SettingsError;
 use password::Secret;
 use permissions::Permissions;
 pub(crate) use reload::Reloader;
+#[cfg(test)]
+pub(crate) use {parameters::config_set_name, reload::is_reloaded};
 
 /// Settings of `fulmar serve`; also the keys of the TOML file, with `_` for `-`.
 #[derive(Args, Clone, Debug, Default, Deserialize, Serialize)]

@@ -1,4 +1,4 @@
-# Prometheus rules for the alerts in docs/operations.md. The scrape job must be named "fulmar".
+# Prometheus rules for the alerts in docs/tasks/watch.md. The scrape job must be named "fulmar".
 groups:
   - name: fulmar
     rules:

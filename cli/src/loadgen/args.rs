@@ -32,8 +32,8 @@ const PIPELINE_MAX: i64 = 4_096;
 /// Sizes are in bytes, or take a suffix: B, KiB, MiB, GiB. Durations are in seconds, or take a suffix: us, ms, s, m, h.
 ///
 /// Exit codes: 0 on success; 1 if the target failed (refused or closed a connection, hung, or returned errors or wrong
-/// values); 2 on invalid usage; 130 or 143 if stopped by a signal. After a failure or a signal, the results so far are
-/// printed.
+/// values); 2 on invalid usage; 130 or 143 if stopped by a signal. After a failure under load or a first signal, the
+/// results so far are printed.
 #[derive(Parser, Clone, Debug)]
 #[command(name = "loadgen", version)]
 pub(crate) struct Args {
@@ -130,7 +130,7 @@ pub(crate) struct Args {
           value_parser = Distribution::parse)]
     pub(crate) distribution: Distribution,
 
-    /// Number of hot keys, which receive --hot-share percent of all requests; 0 means none.
+    /// Number of hot keys (with --type, elements), which receive --hot-share percent of all requests; 0 means none.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) hot_keys: u64,
 
@@ -151,7 +151,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "SECONDS", value_parser = parse_duration_nonzero)]
     pub(crate) ttl: Option<Duration>,
 
-    /// Write every key once before measuring (closed loop, pipelined).
+    /// Write every key (with --type, every element) once before measuring (closed loop, pipelined).
     #[arg(long)]
     pub(crate) prefill: bool,
 
@@ -170,7 +170,8 @@ pub(crate) struct Args {
     #[arg(long)]
     pub(crate) verify: bool,
 
-    /// Give up when a connection with requests in flight receives nothing for this long.
+    /// Give up when a connection with requests in flight receives nothing for this long; with --cluster, each call's
+    /// time-out.
     #[arg(long, value_name = "SECONDS", default_value = "10",
           value_parser = parse_duration_nonzero)]
     pub(crate) timeout: Duration,

@@ -1,7 +1,7 @@
 //! `loadgen`: a load generator for caches that speak RESP or HTTP.
 //!
 //! In an open loop (`--rate`) latency counts from the moment a request was due, so the results include the time that
-//! clients wait for a stalled target (no coordinated omission). See docs/loadgen.md for the flags and the method.
+//! clients wait for a stalled target (no coordinated omission). See docs/internals/loadgen.md for the method.
 //!
 //! ```text
 //!   args -> config -> drive (threads, sockets) -> report (tally -> figures -> table, JSON, log)
@@ -22,6 +22,9 @@ mod hidden;
 mod login;
 #[path = "../manual.rs"]
 mod manual;
+#[cfg(test)]
+#[path = "../reference/page.rs"]
+mod page;
 mod report;
 mod units;
 mod wire;
@@ -238,4 +241,16 @@ fn print_error(line: &str) {
 fn fail(line: &str, code: u8) -> ExitCode {
     print_error(line);
     ExitCode::from(code)
+}
+
+#[test]
+fn reference() {
+    let command = Args::command();
+    let (about, flags) = (page::about(&command), page::flags(command.get_arguments()));
+    page::require_current(
+        "loadgen.md",
+        &format!(
+            "# loadgen\n\n{about}\nSee also the [examples](../tasks/size.md#measure-your-own-load).\n{flags}"
+        ),
+    );
 }

@@ -6,21 +6,21 @@
 pub(super) const RANGES: u64 = 2_048;
 /// The maximum number of members: `net/cluster/src/topology`.
 pub(super) const NODES_MAX: u64 = 256;
-/// Per-item overhead, and the bytes that a TTL adds. Slightly above docs/performance.md, "Memory per item", to allow
+/// Per-item overhead, and the bytes that a TTL adds. Slightly above what `benches/compare/memory.py` shows for a full cache, to allow
 /// for sizes that fit their class less well.
 pub(super) const ITEM_BYTES: f64 = 26.0;
 pub(super) const TTL_BYTES: f64 = 8.0;
 /// Up to this size the steps between classes are included in `ITEM_BYTES`. Above it, this is the most that is
-/// wasted by rounding up to a class, and by the unused end of a page: docs/engine.md, "Classes".
+/// wasted by rounding up to a class, and by the unused end of a page: docs/internals/engine.md, "Classes".
 pub(super) const FINE_CLASS_BYTES_MAX: u64 = 128;
 pub(super) const CLASS_WASTE_MAX: f64 = 0.0625;
 pub(super) const PAGE_TAIL_MAX: f64 = 0.016;
-/// Longer items are chains of segments: docs/engine.md, "An item of up to 4,096 B".
+/// Longer items are chains of segments: docs/internals/engine.md, "An item of up to 4,096 B".
 pub(super) const CHUNK_BYTES_MAX: u64 = 4_096;
 pub(super) const SEGMENT_BYTES: u64 = 64 << 10;
 pub(super) const SEGMENT_HEAD_BYTES: f64 = 12.0;
 pub(super) const LAST_SEGMENT_WASTE_MAX: f64 = 0.06 * 4_096.0;
-/// One shard's cache: docs/engine.md, "Memory".
+/// One shard's cache: docs/internals/engine.md, "Memory".
 pub(super) const SHARD_BYTES_MAX: u64 = (32 << 30) - (64 << 10);
 /// The memory that a process uses on top of its limit: `net/server/src/start/`.
 pub(super) const BASE_BYTES: u64 = 24 << 20;
@@ -38,13 +38,13 @@ pub(super) const CORE_DEVIATIONS: f64 = 1.5;
 /// Server CPU of one operation in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Cost {
-    /// On the node that has the key, with one shard: about as in docs/performance.md, "CPU per command".
+    /// On the node that has the key, with one shard: about as in docs/reference/performance.md, "CPU per command".
     pub(super) get_us: f64,
     pub(super) set_us: f64,
-    /// The additional cost if another core has the shard: docs/performance.md, "Several cores".
+    /// The additional cost if another core has the shard: docs/internals/benchmarks.md, "Several cores".
     pub(super) other_shard_us: f64,
     /// What each replica adds to a SET, at the primary and at the replica, as a fraction of a SET without
-    /// replicas: docs/performance.md, "Price of a cluster".
+    /// replicas: docs/internals/benchmarks.md, "Price of a cluster".
     pub(super) replicated_primary: f64,
     pub(super) replicated_replica: f64,
     /// A forwarded operation, at the node that forwards it and at the one that executes it, as a fraction of

@@ -90,7 +90,7 @@ pub(super) enum EvictionPolicy {
     #[serde(alias = "volatile-lfu", alias = "volatile-random")]
     #[value(aliases = ["volatile-lfu", "volatile-random"])]
     VolatileLru,
-    /// Evict only keys with a TTL, those closest to expiry first
+    /// Evict only keys with a TTL, preferring those close to expiry
     VolatileTtl,
     /// Never evict; refuse writes that do not fit
     Noeviction,

@@ -22,6 +22,20 @@ pub(super) const PARAMETERS: [&str; 10] = [
     "pubsub_output_buffer_limit",
 ];
 
+/// The name under which CONFIG SET changes a setting.
+pub(crate) fn config_set_name(key: &str) -> Option<String> {
+    let name = match key {
+        "pubsub_output_buffer_limit" => "client-output-buffer-limit",
+        "max_memory" => "maxmemory",
+        "eviction" => "maxmemory-policy",
+        "log_level" => "loglevel",
+        "snapshot_every" => "save",
+        "maxclients" | "requirepass" | "tls_cert_file" | "tls_key_file" | "tls_ca_cert_file" => key,
+        _ => PARAMETERS.contains(&key).then_some(key)?,
+    };
+    Some(name.replace('_', "-"))
+}
+
 impl Settings {
     /// The parameters that are set, by key.
     pub(super) fn parameters(&self) -> Result<BTreeMap<&'static str, ConfigChange>, SettingsError> {
@@ -34,12 +48,15 @@ impl Settings {
                 number => number.to_string(),
             };
             let flag = key.replace('_', "-");
-            let change = match key {
-                "pubsub_output_buffer_limit" => {
-                    ConfigChange::parse("client-output-buffer-limit", &format!("pubsub {value}"))
-                }
-                _ => ConfigChange::parse(&flag, &value),
+            let class = if key == "pubsub_output_buffer_limit" {
+                "pubsub "
+            } else {
+                ""
             };
+            let change = ConfigChange::parse(
+                &config_set_name(key).unwrap_or_default(),
+                &format!("{class}{value}"),
+            );
             changes.insert(
                 key,
                 change.map_err(|reason| SettingsError::Parameter {

@@ -38,6 +38,10 @@ const TUNABLE: [&str; 9] = [
     "eviction",
 ];
 
+pub(crate) fn is_reloaded(key: &str) -> bool {
+    PARAMETERS.contains(&key) || TUNABLE.contains(&key)
+}
+
 /// The settings of the running server, to compare the file with.
 pub(crate) struct Reloader {
     /// Flags and environment variables. They take precedence over the file.
@@ -170,10 +174,8 @@ fn apply(before: &Tunable, now: &Tunable, server: &Tuner) -> Vec<String> {
 fn differing(one: &Settings, other: &Settings) -> Vec<String> {
     let has_default_memory = other.max_memory.is_none();
     let (one, other) = (by_name(one), by_name(other));
-    let is_tunable = |name: &str| {
-        PARAMETERS.contains(&name)
-            || TUNABLE.contains(&name) && (name != "max_memory" || !has_default_memory)
-    };
+    let is_tunable =
+        |name: &str| is_reloaded(name) && (name != "max_memory" || !has_default_memory);
     let names = one
         .iter()
         .filter(|(name, value)| !is_tunable(name) && other.get(name.as_str()) != Some(value));

@@ -14,7 +14,7 @@ is safe, or if WAIT confirmed all replicas and no more nodes failed afterwards t
 | twice     | counters   | a counter rises by no more than the increments that were sent                         |
 | uncounted | counters   | nor by less than the safe ones, of which no two have the same reply                   |
 | disagree  | last reads | all nodes give the same value                                                         |
-| reply     | everything | no error but those of docs/differences.md                                             |
+| reply     | everything | no error but those of docs/reference/differences.md                                             |
 
 A write whose outcome is unknown may be executed at any later time, or never. A SET may be executed twice before its
 reply.

@@ -42,7 +42,7 @@ def evaluate(link, script, keys=(), *arguments):
 
 # ---- fixed scripts
 
-# Scripts with these substrings use features that differ on purpose or are missing: see docs/scripts.md.
+# Scripts with these substrings use features that differ on purpose or are missing: see docs/reference/scripts.md.
 DIFFERENT = ("pairs(_G)", "pairs(cmsgpack)", "'markdown'")
 
 

@@ -1,6 +1,6 @@
 //! The cluster's rules: keys to ranges, ranges to nodes, and how nodes agree on it.
 //!
-//! Pure: no sockets, no clock, no randomness of its own. `docs/cluster.md` is the protocol.
+//! Pure: no sockets, no clock, no randomness of its own. `docs/internals/cluster.md` is the protocol.
 //!
 //! ```text
 //! key --slot--> range --topology--> node --home--> core

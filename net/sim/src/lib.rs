@@ -8,7 +8,7 @@
 //! checkers/  what they must get, one promise a file
 //! ```
 //!
-//! `docs/simulator.md` tells how to run it and what it leaves out.
+//! `docs/internals/simulator.md` tells how to run it and what it leaves out.
 
 mod checkers;
 mod clients;

@@ -75,7 +75,7 @@ serviceMonitor:
   interval: 30s
   labels: {}
 
-# RuntimeDefault forbids io_uring, so the server uses epoll. See docs/kubernetes.md.
+# RuntimeDefault forbids io_uring, so the server uses epoll. See docs/tasks/kubernetes.md.
 seccompProfile:
   type: RuntimeDefault
 

@@ -1,4 +1,4 @@
-"""A plain client of three nodes gets what one redis-server gives, but for the refusals in docs/differences.md."""
+"""A plain client of three nodes gets what one redis-server gives, but for the refusals in docs/reference/differences.md."""
 
 import collections
 import contextlib

@@ -1,4 +1,4 @@
-//! All times and bounds of the protocol. `docs/cluster.md` says why they are what they are.
+//! All times and bounds of the protocol. `docs/internals/cluster.md` says why they are what they are.
 
 /// From one heartbeat to the next.
 pub const HEARTBEAT_MS: u64 = 200;

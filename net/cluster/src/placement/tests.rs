@@ -422,7 +422,7 @@ fn joins_and_leaves_move_the_least_at_any_size() {
     }
 }
 
-/// The size of a topology at fifty nodes, which docs/scale.md states.
+/// The size of a topology at fifty nodes, which docs/internals/cluster.md states.
 #[test]
 fn a_topology_of_fifty_nodes_is_a_few_dozen_kilobytes() {
     let bytes = |replicas_wanted| {

@@ -1,6 +1,6 @@
 //! Measures the traffic and convergence times of large clusters:
 //! `cargo test --release -p fulmar-cluster --test sim scale -- --nocapture`. The results are under "Many nodes" in
-//! docs/performance.md.
+//! docs/internals/benchmarks.md.
 
 use fulmar_cluster::coordinator::Serving;
 

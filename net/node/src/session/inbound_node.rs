@@ -38,8 +38,7 @@ const FRAMES_PER_TURN: usize = 256;
 
 /// The connection is closed if the greeting takes longer than this.
 const GREETING_MS_MAX: u64 = 5_000;
-/// The connection is closed if the other node is silent for this long. On an open link it sends a ping after
-/// a second without a reply.
+/// The connection is closed if the other node is silent for this long. It pings a quiet link well before that.
 const SILENT_MS_MAX: u64 = 5_000;
 
 /// The longest message for a channel, which was a single command.

@@ -7,7 +7,7 @@ use crate::dispatch::Dispatcher;
 use crate::host::ConnectionId;
 use crate::link::relays::Passed;
 
-/// Connected nodes send each other a ping every second.
+/// Nodes ping a quiet link well before this.
 const SILENT_MS_MAX: u64 = 5_000;
 
 /// The state of such an end.

@@ -1,5 +1,5 @@
 //! The binary protocol between nodes: [`Encoder`] appends frames to a buffer, [`Decoder`] reads them from
-//! one. The bytes are documented in `docs/protocol.md`.
+//! one. The bytes are documented in `docs/internals/protocol.md`.
 //!
 //! ```text
 //! Hello -> <- HelloReply  Proof ->      versions, features, identities; then, in any order:

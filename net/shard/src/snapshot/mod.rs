@@ -5,7 +5,7 @@
 //!                                                 +--> file: header | blocks of all shards | summary
 //! load    engine <-- records <-- blocks <---------+
 //! ```
-//! docs/snapshots.md has the format.
+//! docs/internals/snapshots.md has the format.
 
 mod file;
 mod fit;

@@ -1,0 +1,135 @@
+//! The page of commands: the command table, and the notes of `command_notes.txt`.
+
+use std::collections::BTreeMap;
+
+use fulmar_commands::table::{COMMANDS, CommandSpec, Flags, Keys, Scope};
+use fulmar_protocol::command::glob;
+
+use super::page;
+
+const HEAD: &str = "\
+# Commands
+
+A command without a note answers as in Redis, within the [general differences](differences.md), which also list the missing commands.
+`[ ]` is optional, `( | )` a choice, and `...` repeats. In a cost, N is the number of a key's elements unless it says otherwise.
+The rights are ACL categories; *like X* means that rules for X apply unless one names the command itself.
+
+The column *spread* is for a [plain client](differences.md#plain-clients) of a spread cluster:
+
+| word | the command is executed |
+|---|---|
+| key | at its key's node |
+| one node | only if its keys are on one node, which a common `{hash tag}` ensures; without one it works or gets `CROSSSLOT` by chance |
+| any keys | at the nodes of its keys, atomically at each |
+| all nodes | at every node |
+| here | at the node that is asked, unless a note says otherwise |
+";
+
+/// Paragraphs whose first line has patterns of names.
+fn notes() -> Vec<(Vec<String>, String)> {
+    let text = std::fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/src/reference/command_notes.txt"
+    ))
+    .expect("the notes");
+    let note = |paragraph: &str| {
+        let (names, text) = paragraph.split_once('\n').expect("names and a text");
+        (
+            names.split(' ').map(String::from).collect(),
+            text.trim().into(),
+        )
+    };
+    text.split("\n\n").map(note).collect()
+}
+
+fn is_named(spec: &CommandSpec, pattern: &str) -> bool {
+    glob::is_match(pattern.as_bytes(), spec.name.as_bytes())
+}
+
+fn title(name: &str) -> String {
+    name.to_uppercase().replace('|', " ")
+}
+
+fn place(spec: &CommandSpec) -> &'static str {
+    let is_pop =
+        spec.blocks.is_some() && spec.name.contains("pop") && matches!(spec.keys, Keys::One(_));
+    match spec.keys {
+        _ if is_pop || spec.name == "watch" => "any keys",
+        _ if matches!(spec.name, "delmatch" | "prefixes" | "overview" | "mcdump") => "all nodes",
+        _ if matches!(spec.name, "swapdb" | "move") => "never",
+        _ if spec.scope == Scope::Script => "one node",
+        Keys::None => "here",
+        Keys::One(_) if spec.has_one_key || spec.is_subcommand() => "key",
+        Keys::One(_) | Keys::Together(_) => "one node",
+        Keys::Apart(..) | Keys::Combined(_) => "any keys",
+        Keys::All(_) => "all nodes",
+    }
+}
+
+fn row(spec: &CommandSpec, notes: &[(Vec<String>, String)]) -> String {
+    let usage = format!(
+        "`{}`",
+        format!("{} {}", title(spec.name), spec.syntax).trim()
+    );
+    let mut lines = vec![format!("{}.", spec.summary.trim_end_matches('.'))];
+    let own = notes
+        .iter()
+        .filter(|(patterns, _)| patterns.iter().any(|one| is_named(spec, one)));
+    lines.extend(own.map(|(_, text)| text.clone()));
+    lines.extend(
+        spec.flags
+            .contains(Flags::NO_MULTI)
+            .then(|| "Not in a transaction.".into()),
+    );
+    let mut rights: Vec<String> = spec
+        .categories()
+        .map(|one| format!("@{}", one.name()))
+        .collect();
+    rights.extend(
+        spec.ruled_like
+            .map(|name| format!("like `{}`", title(name))),
+    );
+    page::row(&[
+        &usage,
+        &lines.join("<br>"),
+        &spec.complexity.replace('*', "\\*"),
+        &rights.join(" "),
+        place(spec),
+    ])
+}
+
+#[test]
+fn commands() {
+    let (notes, mut groups) = (notes(), BTreeMap::<_, BTreeMap<_, _>>::new());
+    // COMMAND is a container and a command.
+    let listed = || {
+        COMMANDS
+            .iter()
+            .filter(|spec| !spec.is_container() || spec.takes(1))
+    };
+    for pattern in notes.iter().flat_map(|(patterns, _)| patterns) {
+        assert!(
+            listed().any(|spec| is_named(spec, pattern)),
+            "no command is named {pattern}"
+        );
+    }
+    for spec in listed() {
+        groups
+            .entry(spec.group.name())
+            .or_default()
+            .insert(spec.name, row(spec, &notes));
+    }
+    let links: Vec<String> = groups
+        .keys()
+        .map(|name| format!("[{name}](#{name})"))
+        .collect();
+    let mut text = format!("{HEAD}\nGroups: {}.\n", links.join(", "));
+    for (name, rows) in groups {
+        text += &format!(
+            "\n## {name}\n{}",
+            page::head(&["command", "meaning and notes", "cost", "rights", "spread"])
+        );
+        text.extend(rows.into_values());
+    }
+    page::require_current("commands.md", &text);
+}

@@ -1,0 +1,75 @@
+//! Generates the reference pages of commands, settings and tools, and tests that they are current.
+
+mod commands;
+mod page;
+
+use clap::{Args, Command, CommandFactory};
+
+use crate::Arguments;
+use crate::settings::{Settings, config_set_name, is_reloaded};
+use crate::tool::Target;
+
+#[test]
+fn settings() {
+    let mut text = String::from(
+        "# Settings\n\n\
+        Each setting of `fulmar serve` is a flag, an environment variable and a key of the TOML file, in this order of precedence.\n\
+        The last column says how a [running server](../tasks/configure.md#change-a-running-server) can change it; the others need a restart.\n\n\
+        A `SIZE` is bytes, or has a unit: `KiB`, `MiB`, `GiB`, `K`, `M` and `G` are binary, `KB`, `MB` and `GB` decimal.\n\
+        `CONFIG SET` has Redis's units instead, in which `mb` is binary and `m` decimal.\n",
+    );
+    text += &page::head(&["flag, variable, key", "meaning", "default", "at run time"]);
+    for flag in Settings::augment_args(Command::new("serve")).get_arguments() {
+        let (key, [name, meaning, default]) = (flag.get_id().as_str(), page::describe(flag));
+        let names = [
+            Some(name),
+            Some(page::variable(flag)),
+            (key != "config").then(|| format!("`{key}`")),
+        ];
+        let ways = [
+            is_reloaded(key).then(|| "SIGHUP".into()),
+            config_set_name(key).map(|name| format!("`CONFIG SET {name}`")),
+        ];
+        let lines = |all: &[Option<String>]| {
+            all.iter()
+                .flatten()
+                .cloned()
+                .collect::<Vec<_>>()
+                .join("<br>")
+        };
+        text += &page::row(&[&lines(&names), &meaning, &default, &lines(&ways)]);
+    }
+    page::require_current("settings.md", &text);
+}
+
+#[test]
+fn tools() {
+    let target = Target::augment_args(Command::new("target"));
+    let mut text = String::from(
+        "# Tools\n\n\
+        The subcommands of `fulmar`; `serve` has [its own page](settings.md). They exit with 0 on success, 1 if the check or operation\n\
+        failed, 2 for invalid arguments, 3 after an error such as an unreachable node, and 130 if Ctrl-C interrupts their work.\n\
+        Ctrl-C does not stop what a cluster has begun.\n\n\
+        ## Connecting\n\nAll tools that talk to a server take these:\n",
+    );
+    text += &page::flags(target.get_arguments());
+    add_tools("fulmar", &Arguments::command(), &target, &mut text);
+    page::require_current("tools.md", &text);
+}
+
+fn add_tools(path: &str, parent: &Command, target: &Command, text: &mut String) {
+    for command in parent
+        .get_subcommands()
+        .filter(|one| one.get_name() != "serve")
+    {
+        let path = format!("{path} {}", command.get_name());
+        *text += &format!("\n## {path}\n\n{}", page::about(command));
+        let own = command.get_arguments().filter(|flag| {
+            target
+                .get_arguments()
+                .all(|common| common.get_help() != flag.get_help())
+        });
+        *text += &page::flags(own);
+        add_tools(&path, command, target, text);
+    }
+}
