@@ -174,9 +174,9 @@ impl<'p> Loader<'p> {
         (self.entry, self.stage) = (entry.clone(), Stage::Named);
         if is_over(entry) {
             self.leave_out("");
-        } else if !self.target.select(entry.database)? {
+        } else if let Some(error) = self.target.try_select(entry.database)? {
             self.leave_out(&format!(
-                "the target has no database {}, or forbids SELECT",
+                "the target has no database {} for this user: {error}",
                 entry.database
             ));
         }
