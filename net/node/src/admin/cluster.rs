@@ -161,6 +161,18 @@ pub(super) fn answer(
             node.submit(AdminRequest::Adopt)?;
             reply.ok();
         }
+        ClusterCommand::Branch
+            if view.topology().branch().is_none()
+                && node
+                    .process()
+                    .cluster
+                    .as_ref()
+                    .is_some_and(|shared| shared.serving().executes(true)) =>
+        {
+            return Err(CommandError::script(
+                "ERR this node takes writes, so it needs no branch",
+            ));
+        }
         ClusterCommand::Branch => {
             node.submit(AdminRequest::Branch)?;
             reply.ok();
