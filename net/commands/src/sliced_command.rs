@@ -84,6 +84,11 @@ impl SlicedCommand {
         self.done > 0
     }
 
+    /// Whether it is a KEYS that has not found all its keys yet.
+    pub fn is_walking(&self) -> bool {
+        matches!(self.work, Work::Walk(Some(_), _))
+    }
+
     /// Memory held, in bytes.
     pub fn heap_bytes(&self) -> usize {
         self.args.heap_bytes()

@@ -6,6 +6,7 @@ import itertools
 import socket
 
 from checks import check
+from cluster import Cluster
 from harness import require, wait_until
 from resp import Connection, ErrorReply, encode
 
@@ -123,3 +124,19 @@ def a_stored_union_evicts_for_no_reply(context):
         evicted = before - link.call("DBSIZE")
         context.note(f"{evicted} of {before} keys evicted")
         require(evicted < 30_000, f"{evicted} of {before} keys of 1 kB were evicted")
+
+
+def list_more_than_fits(link, count):
+    for start in range(0, count, 200):
+        link.ok("MSET", *(word for number in range(start, start + 200) for word in (f"{number}:".ljust(900, "x"), 1)))
+    before, reply = link.ok("DBSIZE"), link.call("KEYS", "*")
+    require(str(reply)[:3] == "OOM" and link.ok("DBSIZE") > 0.94 * before, f"{str(reply)[:20]}, and {link.ok('DBSIZE')} of {before} keys")
+    require(len(link.ok("KEYS", "*77:*")) > count / 200, "a shorter list is refused")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_huge_list_of_keys_evicts_little(context):
+    with context.serve(max_memory="32MiB") as server, Connection(server.port) as link:
+        list_more_than_fits(link, 32_000)
+    with Cluster(context, 2, replicas=0, max_memory="32MiB") as cluster, cluster.nodes[0].connect(40) as link:
+        list_more_than_fits(link, 56_000)

@@ -3,6 +3,7 @@
 use fulmar_cluster::Time;
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::CommandError;
+use fulmar_shard::Purpose;
 use fulmar_shard::{Input, ShardMask, Transit, ValueSink};
 
 use crate::dispatch::Dispatcher;
@@ -114,6 +115,19 @@ impl<'c, 'n> Context<'c, 'n> {
     ) {
         with_sink(form, self.output.replies(), write);
         self.dispatcher.count(id, fulmar_shard::Outcome::Done);
+    }
+
+    /// Reserves memory for a list of keys that has grown from `before` to `after` bytes, and for its copy in the reply.
+    pub(super) fn reserve_list(&mut self, before: usize, after: usize) -> Attempt {
+        if after <= fulmar_shard::UNASKED_BYTES_MAX {
+            return Ok(());
+        }
+
+        self.dispatcher
+            .memory
+            .reserved
+            .reserve(2 * after - before, Purpose::Reply, self.tokens)
+            .map_err(|_| CommandError::OutOfMemory.into())
     }
 
     /// The place for a reply that this core makes later. The client's next commands wait for it.

@@ -22,6 +22,9 @@ use crate::request::{Client, Context, Job};
 use crate::wire::form::{ReplyForm, with_sink};
 use crate::wire::pending::Pending;
 
+/// KEYS looks at so many at a time. A page is copied several times before its memory is reserved.
+const PAGE_KEYS: usize = 1_024;
+
 struct Scan {
     options: Pending,
     count: usize,
@@ -99,7 +102,7 @@ pub(super) fn begin_keys(pattern: &[u8], context: &Context<'_, '_>) -> Box<dyn J
     Box::new(Keys {
         page: Scan::new(
             options,
-            SCAN_COUNT_MAX,
+            PAGE_KEYS,
             RangeCursor::START,
             context.waits_since(),
         ),
@@ -182,7 +185,9 @@ impl Job for Keys {
             .collect();
         keys.sort_unstable();
         keys.dedup();
+        let before = self.found.heap_bytes();
         keys.iter().for_each(|key| self.found.push(key));
+        context.reserve_list(before, self.found.heap_bytes())?;
         let Some(next) = self.page.reached else {
             context.reply(CommandId::KEYS, form, |sink| {
                 sink.array(self.found.count());
@@ -199,7 +204,7 @@ impl Job for Keys {
         );
         self.page = Scan::new(
             std::mem::take(&mut self.page.options),
-            SCAN_COUNT_MAX,
+            PAGE_KEYS,
             next,
             context.now(),
         );

@@ -85,12 +85,16 @@ impl Job for Slices {
         if executing.is_some() {
             tracking.track_read(dispatcher.core(), spec, &sliced.next_args());
         }
+        let walked_bytes = sliced.is_walking().then(|| sliced.heap_bytes());
         let mut shards = client.shards(context.tokens, dispatcher);
         let is_over = with_sink(form, context.output.replies(), |sink| {
             sliced.step(&mut shards, dispatcher.now(), sink)
         });
         *us += dispatcher.host().clock_us().saturating_sub(since_us);
         if !is_over {
+            if let Some(before) = walked_bytes {
+                context.reserve_list(before, sliced.heap_bytes())?;
+            }
             return Err(Event::Turn.into());
         }
         dispatcher.count(spec.id, Outcome::Done);
