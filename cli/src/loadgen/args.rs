@@ -125,6 +125,10 @@ pub(crate) struct Args {
     #[arg(long, value_name = "SPEC", default_value = "32", value_parser = ValueSizes::parse)]
     pub(crate) value_size: ValueSizes,
 
+    /// Take the values from the lines of this file, to see how real ones are compressed; each key has one of them.
+    #[arg(long, value_name = "FILE", conflicts_with = "value_size")]
+    pub(crate) values: Option<PathBuf>,
+
     /// Distribution of requests over keys: uniform | zipf:THETA (0 < THETA < 2).
     #[arg(long, value_name = "SPEC", default_value = "uniform",
           value_parser = Distribution::parse)]

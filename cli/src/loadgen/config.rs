@@ -183,7 +183,16 @@ impl Config {
                 args.hot_shift.map(nanos),
             ),
             operations: OperationChooser::new(args.ratio),
-            values: Values::new(args.value_size, args.seed),
+            values: match &args.values {
+                None => Values::new(args.value_size, args.seed),
+                Some(_) if args.protocol == Protocol::Http => {
+                    return Err("--values does not work with --protocol http".to_owned());
+                }
+                Some(path) => std::fs::read(path)
+                    .map_err(|error| error.to_string())
+                    .and_then(|text| Values::of_lines(&text))
+                    .map_err(|error| format!("--values {}: {error}", path.display()))?,
+            },
             request_encoder: Requests::new(args.protocol, first_target, key_format, ttl),
             library: args.cluster.then_some(Library {
                 ttl: args.ttl,
@@ -315,7 +324,11 @@ fn collections(args: &Args, key_bytes: usize) -> Result<Option<Collections>, Str
 }
 
 fn describe_data(args: &Args) -> String {
-    let (elements, sizes) = (grouped(args.elements), &args.value_size);
+    let elements = grouped(args.elements);
+    let sizes = args.values.as_ref().map_or_else(
+        || args.value_size.to_string(),
+        |path| path.display().to_string(),
+    );
     let content = match args.kind {
         Type::String => format!("values of {sizes}"),
         Type::Hash => format!("hashes of {elements} values of {sizes}"),

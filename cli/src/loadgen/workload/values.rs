@@ -7,7 +7,7 @@
 //! escaping in JSON. Writing is two copies, checking two compares, neither allocates.
 
 use super::mix;
-use super::sizes::ValueSizes;
+use super::sizes::{VALUE_BYTES_MAX, ValueSizes};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -22,6 +22,8 @@ pub(crate) struct Values {
     seed: u64,
     sizes: ValueSizes,
     pattern: Box<[u8]>,
+    /// If there are any, the keys take turns with these instead.
+    lines: Vec<Box<[u8]>>,
 }
 
 impl Values {
@@ -35,6 +37,26 @@ impl Values {
             seed: mix(seed),
             sizes,
             pattern,
+            lines: Vec::new(),
+        }
+    }
+
+    /// The lines of a text, but for empty ones.
+    pub(crate) fn of_lines(text: &[u8]) -> Result<Self, String> {
+        let lines = text
+            .strip_prefix("\u{feff}".as_bytes())
+            .unwrap_or(text)
+            .split(|byte| b"\r\n".contains(byte));
+        let lines: Vec<Box<[u8]>> = lines
+            .filter(|line| !line.is_empty())
+            .map(Box::from)
+            .collect();
+        match lines.iter().map(|line| line.len() as u64).max() {
+            Some(..=VALUE_BYTES_MAX) => Ok(Self {
+                lines,
+                ..Self::new(ValueSizes::Fixed(0), 0)
+            }),
+            _ => Err("expected a value of at most 64MiB on each line".to_owned()),
         }
     }
 
@@ -42,6 +64,18 @@ impl Values {
     pub(crate) fn of(&self, key: u64) -> Value<'_> {
         let hash = mix(self.seed ^ key.wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let mut head = [0; HEAD_BYTES];
+        if let Some(place) = key.checked_rem(self.lines.len() as u64) {
+            let line = &self.lines[usize::try_from(place).expect("below a length")];
+            head.iter_mut()
+                .zip(line)
+                .for_each(|(byte, &first)| *byte = first);
+            return Value {
+                head,
+                pattern: line,
+                offset: 0,
+                len: line.len(),
+            };
+        }
         for (index, byte) in head.iter_mut().enumerate() {
             let digit = usize::try_from(hash >> (6 * index) & 63).expect("six bits");
             *byte = ALPHABET[digit];
@@ -104,7 +138,7 @@ impl Value<'_> {
         let piece = if position < HEAD_BYTES {
             &self.head[position..]
         } else {
-            &self.pattern[(self.offset + position) % PATTERN_BYTES..]
+            &self.pattern[(self.offset + position) % self.pattern.len()..]
         };
         &piece[..piece.len().min(left)]
     }
@@ -170,5 +204,16 @@ mod tests {
         let text = String::from_utf8(bytes(&values, 1)).expect("ascii");
         let json = serde_json::to_string(&text).expect("json");
         assert_eq!(json.len(), text.len() + 2);
+    }
+
+    #[test]
+    fn keys_take_turns_with_the_lines_of_a_file() {
+        let values =
+            Values::of_lines("\u{feff}one\r\n\r\nthe second line".as_bytes()).expect("two lines");
+        assert_eq!(
+            [0, 1, 2].map(|key| bytes(&values, key)),
+            ["one", "the second line", "one"].map(Vec::from)
+        );
+        assert!(Values::of_lines(b"\n").is_err());
     }
 }
