@@ -12,6 +12,10 @@ pub(super) struct Copies {
     list: Vec<RangeCopy>,
     /// Ranges whose copies are being dropped, in this order, each once. Some may be empty already.
     emptying: VecDeque<Range>,
+    /// When the last item of a full sync came.
+    pub(super) filled_at: Option<crate::Time>,
+    /// A primary has flushed all databases of one of them.
+    pub(super) was_flushed: bool,
 }
 
 /// Marks a range that is at home on another core.
@@ -30,6 +34,8 @@ impl Copies {
             places,
             list,
             emptying: VecDeque::new(),
+            filled_at: None,
+            was_flushed: false,
         }
     }
 

@@ -29,6 +29,8 @@ pub const SYNC_BYTES_PER_SECOND: u64 = 32 << 20;
 /// A full sync pauses while a follower has not acknowledged this many bytes of it. New writes, and the end of a
 /// hand-over, would have to wait behind them.
 pub const SYNC_WINDOW_BYTES_MAX: usize = 512 * 1024;
+/// A core counts as being filled for this long after an item of a full sync.
+pub const FILLING_MS: u64 = 1_000;
 /// After a pause, a full sync makes up for at most this long.
 pub const SYNC_BURST_MS: u64 = 20;
 /// Batches on their way to one follower that are not acknowledged.

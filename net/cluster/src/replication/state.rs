@@ -306,6 +306,18 @@ impl Replication {
         self.sources.iter().any(Source::lacks_room)
     }
 
+    /// Whether a primary has sent a flush of all databases since the last call.
+    pub fn take_flush(&mut self) -> bool {
+        std::mem::take(&mut self.copies.was_flushed)
+    }
+
+    /// Whether it is receiving full syncs.
+    pub fn is_being_filled(&self, now: Time) -> bool {
+        self.copies
+            .filled_at
+            .is_some_and(|at| now.ms_since(at) < super::limits::FILLING_MS)
+    }
+
     /// Event counts since the start.
     pub fn counts(&self) -> Counts {
         self.counts

@@ -173,6 +173,22 @@ fn a_follower_that_keeps_evicting_a_value_asks_less_and_less_often() {
 }
 
 #[test]
+fn a_follower_that_may_not_evict_acknowledges_nothing_without_the_value() {
+    let mut world = with_long_value(ROOMY);
+    world.nodes[1]
+        .shard_mut(range_a())
+        .set_eviction(Eviction::Never);
+    world.settle();
+    for number in 0..3 {
+        world.evict(1, LONG);
+        set_bit(&mut world, number);
+        world.settle();
+        assert!(is_acknowledged(&world));
+        world.assert_copies_equal(0);
+    }
+}
+
+#[test]
 fn both_sides_know_what_a_failover_loses() {
     let mut world = pair(ROOMY);
     world.run(0, &[b"SET", b"{a}kept", b"1"]);

@@ -31,7 +31,9 @@ impl ApplyContext<'_> {
         copy.head = copy.head.max(seq);
         self.touches.note_write();
         // Items of a full sync need no entry in the log: the copy's log begins at the end of the sync.
-        if !copy.is_filling() {
+        if copy.is_filling() {
+            self.copies.filled_at = Some(self.now);
+        } else {
             let entry = LogEntry { range, seq, kind };
             let copies = &mut *self.copies;
             self.log.append(&entry, self.now, |range, seq| {
@@ -289,7 +291,10 @@ impl Source {
         }
         // While the position waits, what the key has is not outdated. A full sync may go on in another
         // session, which has forgotten the key.
-        let is_awaited = self.missing.want(range, entry.term, key, context.now);
+        let is_awaited = match context.store.may_evict(ttl_ms) {
+            true => self.missing.want(range, entry.term, key, context.now),
+            false => self.missing.insist(range, entry.term, key, context.now),
+        };
         let is_filling = context.copies.get(range).is_some_and(RangeCopy::is_filling);
         if fits || !is_awaited || is_filling {
             context.store.delete(range, key);
@@ -303,6 +308,7 @@ impl Source {
 
     /// Drops a small range at once. A larger one is dropped in steps and then filled again.
     fn flush(&mut self, entry: &Entry<'_>, label: Option<u8>, context: &mut ApplyContext<'_>) {
+        context.copies.was_flushed |= label.is_none();
         let range = entry.range;
         if !context
             .copies

@@ -80,14 +80,22 @@ impl MissingKeys {
         true
     }
 
-    /// There was no room for a value that may not be evicted.
+    /// The same for a value that may not be evicted: the position waits in any case.
+    pub(super) fn insist(&mut self, range: Range, term: Term, key: &[u8], now: Time) -> bool {
+        self.arrived.remove(key);
+        let is_awaited = self.want(range, term, key, now);
+        if !is_awaited {
+            self.overflowed.insert(range);
+        }
+        is_awaited
+    }
+
+    /// There was no room for such a value.
     #[cold]
     pub(super) fn note_lost(&mut self, range: Range, term: Term, key: &[u8], now: Time) {
-        self.arrived.remove(key);
-        self.want(range, term, key, now);
-        match self.awaited.get_mut(key) {
-            Some(missing) => (missing.is_lost, missing.since) = (true, now),
-            None => self.overflowed.insert(range),
+        self.insist(range, term, key, now);
+        if let Some(missing) = self.awaited.get_mut(key) {
+            (missing.is_lost, missing.since) = (true, now);
         }
     }
 
