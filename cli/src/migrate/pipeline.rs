@@ -13,6 +13,8 @@ use crate::node::{Node, REPLY_MAX};
 const BATCH_BYTES: usize = 64 << 10;
 const RETRY_GAP: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(30);
+/// A full server may make room by compressing.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Pipeline {
     pub(super) node: Node,
@@ -20,6 +22,8 @@ pub(super) struct Pipeline {
     batch: Vec<u8>,
     batch_count: usize,
     replies: Vec<Value>,
+    /// A wait for room was in vain, so there is no other.
+    is_full: bool,
 }
 
 /// The text of a reply that is an error.
@@ -70,6 +74,7 @@ impl Pipeline {
             batch: Vec::new(),
             batch_count: 0,
             replies: Vec::new(),
+            is_full: false,
         })
     }
 
@@ -155,11 +160,21 @@ impl Pipeline {
 
     /// The error in a command's reply. After a temporary error the command is sent again, so that must be safe.
     pub(super) fn lasting_error(&mut self, args: &[&[u8]], reply: &Value) -> Done<Option<String>> {
-        match error_in(reply) {
-            Some(error) if is_passing_or_unknown(&error) => {
-                Ok(error_in(&self.call(args, is_passing_or_unknown)?))
+        let lacks_room = |error: &str| error.starts_with("OOM ");
+        let is_retried =
+            |error: &str| is_passing_or_unknown(error) || lacks_room(error) && !self.is_full;
+        let error = error_in(reply);
+        if !error.as_deref().is_some_and(is_retried) {
+            return Ok(error);
+        }
+        let started = Instant::now();
+        loop {
+            let error = error_in(&self.call(args, is_passing_or_unknown)?);
+            if self.is_full || !error.as_deref().is_some_and(lacks_room) {
+                return Ok(error);
             }
-            error => Ok(error),
+            self.is_full = started.elapsed() > ROOM_WAIT_MAX;
+            sleep(RETRY_GAP);
         }
     }
 
