@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use fulmar_benches::{VALUE, empty_with, items_count, with_key};
-use fulmar_engine::{Eviction, Expiry, Time};
+use fulmar_engine::{Eviction, Expiry, Shadows, Time};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -15,7 +15,9 @@ use rand::{Rng, SeedableRng};
 const TURNS: usize = 20;
 /// Keys from here on are only requested by scans.
 const SCANNED: u64 = 1 << 40;
-const POLICIES: [Eviction; 2] = [Eviction::Lru, Eviction::S3Fifo];
+const POLICIES: [Eviction; 3] = [Eviction::Lru, Eviction::S3Fifo, Eviction::Auto];
+/// The requests between two ticks of a server that gets 50,000 a second.
+const REQUESTS_PER_TICK: usize = 5_000;
 
 /// Draws numbers below a count, of which smaller ones are more likely: n has a probability proportional to (n
 /// + 1) to the power of -exponent.
@@ -218,16 +220,24 @@ const SETTINGS: [Setting; 3] = [
 /// The hit ratio in percent.
 fn hit_ratio(eviction: Eviction, memory_bytes: usize, requests: &[u64], lengths: Lengths) -> f64 {
     let mut cache = empty_with(memory_bytes, eviction);
-    let value = [7; 3_500];
+    let (value, mut shadows) = ([7; 3_500], Shadows::default());
     let warm_up = requests.len() / 4;
     for (at, &number) in requests.iter().enumerate() {
         if at == warm_up {
             cache.reset_stats();
         }
+        if eviction == Eviction::Auto && at.is_multiple_of(REQUESTS_PER_TICK) {
+            shadows.fit(&cache, memory_bytes, Time(0));
+            cache.choose_eviction(&shadows.comparison());
+            while cache.advance(Time(0), usize::MAX) {}
+        }
         with_key(number, |key| {
-            if cache.get(key, Time(0)).is_none() {
+            let is_hit = cache.get(key, Time(0)).is_some();
+            shadows.note(true, key, &cache, Time(0));
+            if !is_hit {
                 let value = &value[..lengths.of(number)];
                 cache.set(key, value, Expiry::Never, Time(0)).expect("fits");
+                shadows.note(false, key, &cache, Time(0));
             }
         });
     }
@@ -262,10 +272,9 @@ fn main() {
     let memory_bytes = usize::try_from(items_count(16 << 20)).expect("64 bits");
     let memory_bytes = memory_bytes.max(2 << 20);
     println!(
-        "{} MiB, hits in percent: {} / {}",
+        "{} MiB, hits in percent: {}",
         memory_bytes >> 20,
-        POLICIES[0].name(),
-        POLICIES[1].name()
+        POLICIES.map(Eviction::name).join(" / ")
     );
     let titles = SETTINGS.map(|setting| setting.title).join(" | ");
     println!("| traffic | {titles} |\n|---|---|---|---|");
@@ -275,8 +284,9 @@ fn main() {
             let count = usize::try_from(items_count((held * TURNS) as u64)).expect("64 bits");
             let requests = traffic.requests(held, held * setting.keys_per_item, count);
             let ratio = |policy| hit_ratio(policy, memory_bytes, &requests, setting.lengths);
-            let [lru, s3_fifo] = POLICIES.map(ratio);
-            format!("{lru:.1} / {s3_fifo:.1}")
+            POLICIES
+                .map(|policy| format!("{:.1}", ratio(policy)))
+                .join(" / ")
         });
         println!("| {} | {} |", traffic.name(), cells.join(" | "));
     }

@@ -59,7 +59,7 @@ fn on_snapshots(rounds: &mut Rounds, numbers_count: u64) {
         ("a step after 1,024 writes", 1_024),
     ] {
         let mut steps = rounds.begin(name);
-        ends.time(|| shard.begin_saving(1));
+        ends.time(|| shard.begin_saving(1, fulmar_shard::snapshot::Format::Plain));
         while !(steps.time(|| shard.save_some(true, NOW, drop))).expect("it catches up") {
             (0..writes_count)
                 .for_each(|_| write(rng.random_range(0..numbers_count), shard, &placement));

@@ -190,6 +190,17 @@ pub(crate) struct Settings {
     /// Which keys to evict when memory is full [default: lru]
     #[arg(long, value_name = "POLICY", env = "FULMAR_EVICTION")]
     eviction: Option<EvictionPolicy>,
+    /// Compress strings with dictionaries that are learnt from them [default: auto]
+    #[arg(long, value_name = "WHEN", env = "FULMAR_COMPRESSION")]
+    compression: Option<choices::Compression>,
+    /// Never compress the values of keys with these prefixes, nor learn from them; separated by commas
+    #[arg(
+        long,
+        value_name = "PREFIXES",
+        env = "FULMAR_COMPRESSION_EXEMPT",
+        value_delimiter = ','
+    )]
+    compression_exempt: Option<Vec<String>>,
     /// Directory for a snapshot of all data, which is normally written when stopping and loaded when starting
     #[arg(long, value_name = "DIR", env = "FULMAR_SNAPSHOT_DIR")]
     #[arg(value_parser = OsStringValueParser::new().map(PathBuf::from))]

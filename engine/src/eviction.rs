@@ -18,10 +18,12 @@ pub enum Eviction {
     VolatileTtl,
     /// None goes.
     Never,
+    /// `Lru` or `S3Fifo`, as [`Cache::choose_eviction`](crate::Cache::choose_eviction) says.
+    Auto,
 }
 
 impl Eviction {
-    /// All of them.
+    /// All but `Auto`.
     pub const ALL: [Self; 5] = [
         Self::Lru,
         Self::S3Fifo,
@@ -38,6 +40,7 @@ impl Eviction {
             Self::VolatileLru => "volatile-lru",
             Self::VolatileTtl => "volatile-ttl",
             Self::Never => "noeviction",
+            Self::Auto => "auto",
         }
     }
 
@@ -45,7 +48,7 @@ impl Eviction {
     #[inline]
     pub const fn may_lose(self, has_deadline: bool) -> bool {
         match self {
-            Self::Lru | Self::S3Fifo => true,
+            Self::Lru | Self::S3Fifo | Self::Auto => true,
             Self::VolatileLru | Self::VolatileTtl => has_deadline,
             Self::Never => false,
         }
@@ -55,7 +58,7 @@ impl Eviction {
     pub(crate) const fn queues(self) -> Queues {
         match self {
             Self::Lru => Queues::One,
-            Self::S3Fifo => Queues::Fifo,
+            Self::S3Fifo | Self::Auto => Queues::Fifo,
             Self::VolatileLru | Self::VolatileTtl | Self::Never => Queues::Parted,
         }
     }

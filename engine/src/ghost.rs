@@ -12,7 +12,7 @@
 /// Fingerprints in a bucket, which is the size of a cache line.
 const WAYS: usize = 32;
 /// Bytes of the memory limit per fingerprint: the ghost takes 1.6 % of the limit.
-const MEMORY_BYTES_PER_KEY: usize = 128;
+pub(crate) const MEMORY_BYTES_PER_KEY: usize = 128;
 /// Marks a free place; no key has this fingerprint.
 const VACANT: u16 = 0;
 

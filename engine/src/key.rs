@@ -131,6 +131,12 @@ impl<'a> Key<'a> {
         Database::of_range(self.range).1
     }
 
+    /// A hash that also depends on its database. The low half is that of [`hash`](Self::hash).
+    #[inline]
+    pub const fn id(&self) -> u64 {
+        self.hash ^ (self.database().0 as u64) << 48
+    }
+
     /// Its hash.
     #[inline]
     pub const fn hash(&self) -> u64 {

@@ -41,6 +41,7 @@
 mod attributes;
 mod cache;
 mod collection;
+mod compression;
 mod config;
 mod error;
 mod eviction;
@@ -53,6 +54,7 @@ mod order;
 mod prefetch;
 #[doc(hidden)]
 pub mod probe;
+mod shadows;
 pub mod short;
 mod slab;
 mod stats;
@@ -62,10 +64,11 @@ mod wheel;
 
 pub use attributes::{Attributes, Freshness, Version};
 pub use cache::{
-    Cache, Chain, Draft, Editor, End, Idleness, Lease, LongReadId, Need, PackedCopy, Progress, Put,
-    Rooms, SAMPLED_STRING_BYTES_MAX, SWEEP_MEMORY_DIVISOR, Supply,
+    Cache, Chain, Draft, Editor, End, Guide, Idleness, Lease, LongReadId, Need, PackedCopy,
+    Progress, Put, Rooms, SAMPLED_STRING_BYTES_MAX, SWEEP_MEMORY_DIVISOR, Supply,
 };
 pub use collection::{Collection, CollectionType, Direction, Element, FieldDeadline, Text};
+pub use compression::{Codebook, Compressed, Compressor, Dictionary, Effort, shrinks_to};
 pub use config::{ARENA_BYTES_MAX, Config, ConfigError};
 pub use error::{IncrError, StoreError};
 pub use eviction::Eviction;
@@ -73,6 +76,7 @@ pub use index::{cursor_of_range, range_of_cursor};
 pub use item::{Item, ItemValue, Parts};
 pub use key::{Database, Key, KeyHasher};
 pub use limits::{DATABASES_COUNT_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+pub use shadows::{Comparison, Shadows};
 pub use slab::{Populate, Span};
 pub use stats::Stats;
 pub use time::{Expiry, Time};

@@ -23,6 +23,18 @@ pub const PACKED_BYTES_MAX: usize = INLINE_ITEM_BYTES_MAX - 256;
 /// Most elements that `Config::elements_max` may allow in one collection.
 pub const ELEMENTS_MAX: usize = 1_000_000_000;
 
+/// The lengths of the strings that may be compressed. Longer ones are sent without a copy.
+pub const COMPRESSED_BYTES: std::ops::RangeInclusive<usize> = 128..=16 * 1024;
+
+/// The string of a longer key stays plain. So compression always saves more than further extensions would take.
+pub const COMPRESSED_KEY_BYTES_MAX: usize = 1024;
+
+/// Longest dictionary: LZ4 reaches back no further.
+pub const DICTIONARY_BYTES_MAX: usize = 64 * 1024;
+
+/// Most dictionaries that the items of a cache use at a time.
+pub const DICTIONARIES_MAX: usize = 31;
+
 /// Bytes of a tree's node.
 pub const NODE_BYTES: usize = 1024;
 

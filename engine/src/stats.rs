@@ -35,8 +35,14 @@ pub struct Stats {
     pub items_with_ttl: u64,
     /// Bytes of the keys held.
     pub key_bytes: u64,
-    /// Bytes of the values held.
+    /// Bytes of the values held, as they are stored.
     pub value_bytes: u64,
+    /// Strings that are compressed.
+    pub compressed_items: u64,
+    /// By how much they are shorter.
+    pub saved_bytes: u64,
+    /// Memory of dictionaries, and for compressing.
+    pub compression_bytes: u64,
     /// Pages that hold at least one chunk in use.
     pub pages_in_use: u64,
     /// Pages that are in use, or free and still resident. Pages that are being made resident don't count.

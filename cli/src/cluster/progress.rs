@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use fulmar_cluster::coordinator::timing::OPERATOR_REQUEST_MS;
+
 use super::status::{self, Status};
 use crate::line::Line;
 use crate::node::{Node, NodeError};
@@ -13,7 +15,7 @@ const DRAIN_STALL_MAX: Duration = Duration::from_secs(45);
 /// A node repeats its failover request for ten seconds.
 const FAILOVER_MAX: Duration = Duration::from_secs(20);
 /// CLUSTER BRANCH holds for so long.
-const BRANCH_MAX: Duration = Duration::from_secs(10);
+const BRANCH_MAX: Duration = Duration::from_millis(OPERATOR_REQUEST_MS);
 
 /// Whether to start or cancel moves.
 pub(super) enum Moves {

@@ -73,6 +73,10 @@ pub(super) const COST_P16: Cost = Cost {
     forwarded_first: 1.85,
     forwarded_second: 1.12,
 };
+/// The values that are compressed, and the microseconds for each of their bytes. `docs/internals/compression.md`.
+pub(super) const COMPRESSED_BYTES: std::ops::RangeInclusive<u64> = 128..=16_384;
+pub(super) const COMPRESS_US: f64 = 0.03;
+pub(super) const DECOMPRESS_US: f64 = 0.000_8;
 /// The number of commands in a batch of a client with pipelining.
 pub(super) const PIPELINE: f64 = 16.0;
 

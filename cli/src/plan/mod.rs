@@ -39,6 +39,9 @@ pub(crate) struct Arguments {
     /// Average key size
     #[arg(long, value_name = "SIZE", default_value = "32")]
     key_size: Size,
+    /// By how many times compression shortens the values, as compression_ratio in INFO shows
+    #[arg(long, value_name = "RATIO", default_value_t = 1.0)]
+    compression_ratio: f64,
     /// Replicas per key range
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(0..=3))]
     replicas: u64,
@@ -92,6 +95,7 @@ impl Arguments {
             data_bytes: self.data.0,
             key_bytes: self.key_size.0,
             value_bytes: self.value_size.0,
+            compression_ratio: self.compression_ratio,
             ttl_share: self.ttl_share,
             requests_per_second: self.rps,
             write_share: self.write_share,

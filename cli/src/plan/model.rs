@@ -14,6 +14,7 @@ pub(super) struct Load {
     pub(super) data_bytes: u64,
     pub(super) key_bytes: u64,
     pub(super) value_bytes: u64,
+    pub(super) compression_ratio: f64,
     /// Share of the items that have a TTL.
     pub(super) ttl_share: f64,
     pub(super) requests_per_second: f64,
@@ -52,6 +53,10 @@ pub(super) enum NoPlan {
     Input,
     #[error("a node of this size has no memory left for data; raise --node-memory")]
     NodeTooSmall,
+    #[error(
+        "--compression-ratio must be from 1 to 100, and only values of 128 B to 16 KiB are compressed"
+    )]
+    Ratio,
     #[error("256 nodes of this kind are not enough (limited by {0:?}); use larger nodes")]
     TooMany(Limit),
     #[error(
@@ -107,6 +112,14 @@ impl Load {
         let machine = self.node_cores > 0 && self.zones > 0 && self.node_bits_per_second > 0.0;
         if !shares || !sizes || !machine || self.requests_per_second.is_nan() {
             return Err(NoPlan::Input);
+        }
+        let ratio_max = if m::COMPRESSED_BYTES.contains(&self.value_bytes) {
+            100.0
+        } else {
+            1.0
+        };
+        if !(1.0..=ratio_max).contains(&self.compression_ratio) {
+            return Err(NoPlan::Ratio);
         }
         if self.node_data_bytes() <= 0.0 {
             return Err(NoPlan::NodeTooSmall);
@@ -225,7 +238,10 @@ impl Load {
     /// The maximum memory of one copy of an item.
     pub(super) fn item_bytes(&self) -> f64 {
         let bytes = self.key_bytes + self.value_bytes;
-        let own = bytes as f64 + m::ITEM_BYTES + m::TTL_BYTES * self.ttl_share;
+        let own = self.key_bytes as f64
+            + self.value_bytes as f64 / self.compression_ratio
+            + m::ITEM_BYTES
+            + m::TTL_BYTES * self.ttl_share;
         if bytes <= m::FINE_CLASS_BYTES_MAX {
             own
         } else if bytes <= m::CHUNK_BYTES_MAX {
@@ -273,6 +289,11 @@ impl Load {
         let mut us = own_share * (reads * get + writes * set);
         us += own_share * writes * replicas * cost.replicated_primary * cost.set_us;
         us += replica_share * writes * cost.replicated_replica * cost.set_us;
+        if self.compression_ratio > 1.0 {
+            us += self.value_bytes as f64
+                * (own_share * reads * m::DECOMPRESS_US
+                    + (own_share + replica_share) * writes * m::COMPRESS_US);
+        }
         if self.is_forwarded {
             // Requests arrive evenly at all nodes, so all but one in `nodes` are forwarded.
             let away = 1.0 - 1.0 / nodes as f64;
@@ -321,6 +342,7 @@ mod tests {
             data_bytes: 1_000_000_000_000,
             key_bytes: 32,
             value_bytes: 1_024,
+            compression_ratio: 1.0,
             ttl_share: 1.0,
             requests_per_second: 100_000.0,
             write_share: 0.1,
@@ -333,6 +355,35 @@ mod tests {
             node_bits_per_second: 10e9,
             zones: 1,
         }
+    }
+
+    #[test]
+    fn compression_trades_memory_for_cpu() {
+        let (plain, compressed) = (
+            load(),
+            Load {
+                compression_ratio: 4.0,
+                ..load()
+            },
+        );
+        assert!((3.3..3.6).contains(&(plain.item_bytes() / compressed.item_bytes())));
+        assert!(compressed.usage(20).cpu_share > plain.usage(20).cpu_share);
+        assert_eq!(
+            Load {
+                value_bytes: 64,
+                ..compressed
+            }
+            .plan(),
+            Err(NoPlan::Ratio)
+        );
+        assert_eq!(
+            Load {
+                compression_ratio: f64::NAN,
+                ..plain
+            }
+            .plan(),
+            Err(NoPlan::Ratio)
+        );
     }
 
     #[test]

@@ -74,6 +74,15 @@ pub(super) enum IoChoice {
     Epoll,
 }
 
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Compression {
+    /// Once memory is 80 % full
+    Auto,
+    /// Never; what is compressed already stays so
+    Off,
+}
+
 /// See [`Eviction`].
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
@@ -86,6 +95,10 @@ pub(super) enum EvictionPolicy {
     #[serde(rename = "s3-fifo", alias = "allkeys-s3-fifo", alias = "allkeys-lfu")]
     #[value(name = "s3-fifo", aliases = ["allkeys-s3-fifo", "allkeys-lfu"])]
     S3Fifo,
+    /// lru or s3-fifo, whichever has lately missed less on a sample of the keys
+    #[serde(alias = "allkeys-auto")]
+    #[value(alias = "allkeys-auto")]
+    Auto,
     /// Like lru, but evict only keys with a TTL
     #[serde(alias = "volatile-lfu", alias = "volatile-random")]
     #[value(aliases = ["volatile-lfu", "volatile-random"])]
@@ -100,6 +113,7 @@ impl From<EvictionPolicy> for Eviction {
     fn from(policy: EvictionPolicy) -> Self {
         match policy {
             EvictionPolicy::Lru => Self::Lru,
+            EvictionPolicy::Auto => Self::Auto,
             EvictionPolicy::S3Fifo => Self::S3Fifo,
             EvictionPolicy::VolatileLru => Self::VolatileLru,
             EvictionPolicy::VolatileTtl => Self::VolatileTtl,

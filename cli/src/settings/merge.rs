@@ -44,6 +44,8 @@ impl Settings {
             dispatch: self.dispatch.or(file.dispatch),
             io: self.io.or(file.io),
             eviction: self.eviction.or(file.eviction),
+            compression: self.compression.or(file.compression),
+            compression_exempt: self.compression_exempt.or(file.compression_exempt),
             snapshot_dir: self.snapshot_dir.or(file.snapshot_dir),
             snapshot_every: self.snapshot_every.or(file.snapshot_every),
             snapshot_max_age: self.snapshot_max_age.or(file.snapshot_max_age),

@@ -9,7 +9,8 @@ use super::reload::by_name;
 use super::{Settings, SettingsError};
 
 /// Their keys in the file.
-pub(super) const PARAMETERS: [&str; 10] = [
+pub(super) const PARAMETERS: [&str; 11] = [
+    "compression",
     "protected_mode",
     "timeout",
     "notify_keyspace_events",

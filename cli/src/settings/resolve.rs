@@ -116,6 +116,13 @@ impl Settings {
                 Some(IoChoice::Epoll) => Some(Io::Epoll),
             },
             prefix_separators: settings.prefix_separators()?,
+            compression_exempt: settings
+                .compression_exempt
+                .iter()
+                .flatten()
+                .map(|prefix| prefix.trim().to_owned())
+                .filter(|prefix| !prefix.is_empty())
+                .collect(),
             hot_key_rps,
             hot_copy_ms,
             eviction,

@@ -21,7 +21,7 @@ const CHARTS: [Column; 5] = [
 #[rustfmt::skip]
 const TABLES: [(&str, &str, &[Column]); 6] = [
     ("Prefixes", "prefixes", &[
-        ("prefix", "prefix", text), ("memory", "bytes", bytes), ("keys", "keys", count), ("TTL", "ttl_share", percent),
+        ("prefix", "prefix", text), ("memory", "bytes", bytes), ("saved", "saved_bytes", bytes), ("keys", "keys", count), ("TTL", "ttl_share", percent),
         ("reads/s", "reads", count), ("hits", "hit_ratio", percent), ("writes/s", "writes", count), ("evicted/s", "evictions", count),
     ]),
     ("More memory", "curve", &[("times the present", "factor", text), ("memory", "bytes", bytes), ("hit ratio", "hit_ratio", percent)]),
@@ -85,10 +85,11 @@ impl Screen {
     pub(super) fn draw(&self, frame: &mut Frame<'_>) {
         let all = &self.overview;
         let title = format!(
-            "Fulmar: {} keys, limit {}, nodes {}",
+            "Fulmar: {} keys, limit {}, nodes {}, compression saves {}",
             count(&all["keys"]),
             bytes(&all["limit_bytes"]),
-            list(&all["nodes"]).len()
+            list(&all["nodes"]).len(),
+            bytes(&all["saved_bytes"])
         );
         let risks = self
             .failure

@@ -13,7 +13,7 @@ import os
 import time
 import traceback
 
-from harness import CheckFailed, Server, Skip, is_redis, require
+from harness import CheckFailed, Server, Skip, fillable, is_redis, require
 from resp import Connection
 
 REGISTRY = {}
@@ -102,7 +102,7 @@ class Context:
             defaults["dispatch"] = self.configuration.dispatch
             # Otherwise the first core would serve a light load alone.
             defaults["cpus"] = ",".join(map(str, sorted(os.sched_getaffinity(0))))
-        with running(Server.start(self.server, **{**defaults, **options})) as server:
+        with running(Server.start(self.server, **{**defaults, **fillable(options)})) as server:
             yield server
 
     @contextlib.contextmanager

@@ -24,7 +24,7 @@ import time
 import urllib.error
 import urllib.request
 
-from harness import STOP_SECONDS_MAX, CheckFailed, Server, port_blocks, require, size_bytes, state, wait_until
+from harness import STOP_SECONDS_MAX, CheckFailed, Server, fillable, port_blocks, require, size_bytes, state, wait_until
 from resp import Closed, Connection
 
 SLOTS = 16_384
@@ -304,7 +304,7 @@ class Cluster:
         self.nodes = []
         configuration = context.configuration
         self.flags = {"max_memory": "128MiB", "shards": configuration.shards,
-                      "replicas": replicas, "rebuild_delay": 1, **flags}
+                      "replicas": replicas, "rebuild_delay": 1, **fillable(flags)}
         if configuration.shards > 1:
             self.flags.setdefault("dispatch", configuration.dispatch)
         self.flags.setdefault("cluster_secret_file", self.file("secret", SECRET))

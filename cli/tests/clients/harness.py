@@ -195,6 +195,11 @@ def fulmar_command(binary, options):
     return command
 
 
+def fillable(flags):
+    """A check that sets a limit means to reach it, which repeated bytes don't if they are compressed."""
+    return {"compression": "off", **flags} if flags.get("max_memory") else flags
+
+
 def redis_command(binary, options):
     """The command line and port of a referee, with the Redis equivalents of `options`."""
     port = options.pop("port", None) or free_port()

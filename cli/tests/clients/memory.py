@@ -115,7 +115,7 @@ def stays_under_its_limit(context):
     """
     limit = "256MiB" if context.long else "64MiB"
     count = 100_000_000 if context.long else 400_000
-    with context.serve(max_memory=limit) as server:
+    with context.serve(max_memory=limit, compression="auto") as server:
         at_start = rss_bytes(server.pid)
         base = BASE_BYTES_DEFAULT if server.base_bytes is None else server.base_bytes
         allowed = size_bytes(limit) + base

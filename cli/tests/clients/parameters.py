@@ -19,7 +19,7 @@ CHANGED = {
     "busy-reply-threshold": "9", "client-output-buffer-limit": f"normal {7 << 20} 0 0 pubsub 1048576 0 5",
     "latency-monitor-threshold": "5", "loglevel": "verbose", "lua-time-limit": "9", "maxclients": "300",
     "maxmemory": str(64 << 20), "maxmemory-policy": "volatile-lru", "notify-keyspace-events": "xE",
-    "protected-mode": "yes", "requirepass": "", "script-time-limit": "8",
+    "protected-mode": "yes", "requirepass": "", "script-time-limit": "8", "compression": "off",
     "slowlog-log-slower-than": "-1", "slowlog-max-len": "5", "timeout": "100", "tracking-table-max-keys": "2000",
 }
 # As a setting, "verbose" is another word for "debug".
@@ -45,10 +45,11 @@ def all_parameters(context: Context) -> None:
     with tempfile.TemporaryDirectory() as directory:
         path = os.path.join(directory, "fulmar.sock")
         with context.serve(max_memory="128MiB", max_value_size="5MiB", maxclients=200, eviction="s3-fifo", databases=5,
-                           unix_socket=path, unix_socket_perm="750",
+                           unix_socket=path, unix_socket_perm="750", compression=None,
                            client_output_buffer_limit="7MiB") as server, Connection(server.port) as link:
             expected = {
                 "aclfile": "", "appendonly": "no", "bind": "127.0.0.1", "busy-reply-threshold": "5000",
+                "compression": "auto", "compression-exempt": "",
                 "client-output-buffer-limit": f"normal {7 << 20} 0 0 pubsub 33554432 8388608 60",
                 "cluster-enabled": "no", "databases": "5", "dbfilename": "cache.snapshot", "dir": "", "latency-monitor-threshold": "0", "loglevel": "notice",
                 "lua-time-limit": "5000", "script-time-limit": "30000",

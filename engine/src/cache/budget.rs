@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! memory_bytes_max = resident pages, of items and of the index + what the index has beside them
-//!                    + wheel + field timers + age marks + ghost + page table + lease table + reserved bytes
+//!                    + wheel + field timers + age marks + ghost + page table + lease table + dictionaries + reserved bytes
 //! ```
 //! A few pages are kept free, for the index and for classes that have no item to evict: they take
 //! one at once, and others are emptied step by step until the reserve is whole again.
@@ -170,7 +170,11 @@ impl Cache {
 
     /// Bytes of the limit that the cache itself needs, for its tables.
     pub fn side_bytes(&self) -> usize {
-        self.side_bytes + self.index.heap_bytes() + self.leases.bytes() + self.field_timers.bytes()
+        self.side_bytes
+            + self.index.heap_bytes()
+            + self.leases.bytes()
+            + self.field_timers.bytes()
+            + self.compression.bytes
     }
 
     /// How far the limit can fall without an eviction: free pages beyond the reserve.
@@ -182,9 +186,7 @@ impl Cache {
 
     /// The same, and the free nodes of trees, which can be moved together into free pages.
     pub fn unused_bytes(&self) -> usize {
-        self.free_bytes()
-            + self.slab.free_chunks_count(ClassId::NODE) / ClassId::NODE.chunks_per_page()
-                * PAGE_BYTES
+        self.free_bytes() + self.spare_bytes_of(ClassId::NODE)
     }
 
     /// The same, after it has freed what is left of deleted elements until `wanted` is unused.
@@ -196,6 +198,18 @@ impl Cache {
             }
         }
         self.unused_bytes()
+    }
+
+    /// Free pages, and those that the free chunks of each class would make. O(classes).
+    pub fn spare_bytes(&self) -> usize {
+        self.free_bytes()
+            + ClassId::all()
+                .map(|class| self.spare_bytes_of(class))
+                .sum::<usize>()
+    }
+
+    pub(super) fn spare_bytes_of(&self, class: ClassId) -> usize {
+        self.slab.free_chunks_count(class) / class.chunks_per_page() * PAGE_BYTES
     }
 
     /// Bytes that are in use and would be free without the items that may go.

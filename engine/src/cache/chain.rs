@@ -203,6 +203,7 @@ impl Cache {
         let old = self.find_or_expire(key, now);
         match self.resolve_with(expiry, old, &mut attributes) {
             Resolved::Deadline(deadline) => {
+                self.note_string(key, chain.len());
                 self.commit(key, chain, deadline, &attributes)?;
                 self.count_write(old.is_some());
                 if let Some(handle) = self.find(key).filter(|_| self.slab.is_over()) {
@@ -342,12 +343,14 @@ impl Cache {
         }
     }
 
-    /// A copy of an item's value.
+    /// A plain copy of an item's string.
     pub(super) fn chain_of_item(&mut self, handle: Handle) -> Result<Chain, StoreError> {
         let meta = self.slab.meta(handle);
         self.pin_item(handle);
         let mut chain = self.chain_begin(0);
-        let copied = if meta.has(Meta::CHAIN) {
+        let copied = if let Some(plain) = self.expand(handle) {
+            self.extend(&mut chain, Source::Bytes(&plain), plain.len())
+        } else if meta.has(Meta::CHAIN) {
             self.copy_segments(&mut chain, handle, meta)
         } else {
             let layout = Layout::of(&self.slab, handle, meta);

@@ -189,7 +189,7 @@ impl Cache {
         deadline: Option<Time>,
     ) -> Result<(), StoreError> {
         let (Packed(bytes), flags) = (buffer.view(), self.wheel.form(deadline).flag());
-        let layout = Self::inline_layout(key, bytes.len(), flags | Meta::COLLECTION);
+        let layout = Self::inline_layout(key, bytes.len(), flags | Meta::ENCODED);
         old.into_iter().for_each(|old| self.pin_item(old));
         let stored = self.store_anew(key, old, bytes, deadline, layout.expect("it was checked"));
         old.into_iter().for_each(|old| self.unpin_item(old));
@@ -234,7 +234,7 @@ impl Cache {
         deadline: Option<Time>,
     ) -> Result<Handle, StoreError> {
         self.long_reads.give_up(Some(key));
-        let flags = self.wheel.form(deadline).flag() | Meta::CHAIN | Meta::COLLECTION;
+        let flags = self.wheel.form(deadline).flag() | Meta::CHAIN | Meta::ENCODED;
         let layout = Layout::new(key.bytes().len(), 0, flags);
         let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");
         let item = self.allocate(class)?;

@@ -20,11 +20,13 @@ impl Cache {
         let current = match old {
             None => 0,
             Some(handle) => {
-                let value = self.item(handle).string().ok_or(StoreError::WrongType)?;
-                value
-                    .as_slice()
+                let item = self.item(handle);
+                item.plain_slice()
                     .and_then(parse)
-                    .ok_or(IncrError::NotAnInteger)?
+                    .ok_or_else(|| match item.is_string() {
+                        true => IncrError::NotAnInteger,
+                        false => StoreError::WrongType.into(),
+                    })?
             }
         };
         let sum = current.checked_add(delta).ok_or(IncrError::Overflow)?;

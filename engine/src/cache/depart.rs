@@ -2,7 +2,7 @@
 //! chunks are freed, or kept as a zombie while a lease lasts. Callers count the reason.
 
 use crate::cache::Cache;
-use crate::item::{ItemValue, Layout, Meta, key_of, segment_after};
+use crate::item::{Layout, Meta, Stored, key_of, segment_after};
 use crate::key::Key;
 use crate::slab::Handle;
 
@@ -51,11 +51,11 @@ impl Cache {
         if meta.has(Meta::TTL) {
             self.end_deadline(range, handle);
         }
-        if meta.has(Meta::COLLECTION) {
+        if meta.has(Meta::ENCODED) {
             self.field_timers.stop(handle);
         }
         let key_len = Layout::of(&self.slab, handle, meta).key_len;
-        let value_len = ItemValue::new(&self.slab, handle, meta).len();
+        let value_len = Stored::new(&self.slab, handle, meta).len();
         self.stats.key_bytes -= key_len as u64;
         self.stats.value_bytes -= value_len as u64;
         self.handle_generation += 1;
@@ -76,12 +76,19 @@ impl Cache {
     pub(super) fn free_item(&mut self, handle: Handle, meta: Meta) {
         if meta.is_tree() {
             self.bury_tree(handle, meta);
+        } else if meta.has(Meta::ENCODED) {
+            self.count_compressed(handle, -1);
         }
+        self.free_segments(handle, meta);
+        self.slab.free(handle);
+    }
+
+    #[inline]
+    pub(super) fn free_segments(&mut self, handle: Handle, meta: Meta) {
         let mut at = self.segments(handle, meta).next();
         while let Some(segment) = at {
             at = segment_after(&self.slab, segment);
             self.slab.free(segment);
         }
-        self.slab.free(handle);
     }
 }

@@ -6,7 +6,7 @@ use crate::cache::Cache;
 use crate::cache::chain::{Chain, Source};
 use crate::collection::Packed;
 use crate::error::StoreError;
-use crate::item::{Extensions, ItemValue, Layout, Meta};
+use crate::item::{Extensions, Layout, Meta};
 use crate::key::Key;
 use crate::slab::{ClassId, Handle};
 use crate::time::Time;
@@ -15,7 +15,7 @@ impl Cache {
     /// Appends bytes to a key's value and returns its new length. An absent key starts empty; a
     /// deadline stays.
     ///
-    /// O(bytes); a value in one chunk is copied when its class changes, and a leased one always.
+    /// O(bytes); a value in one chunk is copied when its class changes, and a leased or compressed one always.
     ///
     /// # Errors
     /// See [`StoreError`]; the key keeps what it had.
@@ -71,15 +71,13 @@ impl Cache {
 
     fn find_string(&mut self, key: &Key<'_>, now: Time) -> Result<Option<Handle>, StoreError> {
         match self.find_or_expire(key, now) {
-            Some(old) if self.slab.meta(old).has(Meta::COLLECTION) => Err(StoreError::WrongType),
+            Some(old) if !self.item(old).is_string() => Err(StoreError::WrongType),
             old => Ok(old),
         }
     }
 
     fn value_len(&self, found: Option<Handle>) -> usize {
-        found.map_or(0, |handle| {
-            ItemValue::new(&self.slab, handle, self.slab.meta(handle)).len()
-        })
+        found.map_or(0, |handle| self.item(handle).value().len())
     }
 
     fn write_at(
@@ -94,6 +92,10 @@ impl Cache {
             .ok_or(StoreError::ValueTooLong)?;
         let len = self.value_len(old).max(end);
         self.check_lengths(key, len)?;
+        self.note_edit(
+            len,
+            len - old.map_or(0, |old| self.item(old).stored().len()),
+        );
         let deadline = old.and_then(|handle| self.deadline(handle));
         let is_long = old.is_some_and(|handle| self.slab.meta(handle).has(Meta::CHAIN));
         let extensions = self.extensions(deadline, &self.attributes_after_edit(old));
@@ -148,7 +150,13 @@ impl Cache {
             if let Some(old) = old {
                 let from = Layout::of(&self.slab, old, self.slab.meta(old));
                 let (from, to) = ((old, from.value_at()), (handle, layout.value_at()));
-                self.slab.copy(from, to, self.value_len(Some(old)));
+                match self.expand(old) {
+                    Some(plain) => self
+                        .slab
+                        .bytes_mut(handle, to.1, plain.len())
+                        .copy_from_slice(&plain),
+                    None => self.slab.copy(from, to, self.value_len(Some(old))),
+                }
                 self.write_attributes(handle, &self.attributes_after_edit(Some(old)));
             }
             let value_at = layout.value_at();
@@ -169,7 +177,9 @@ impl Cache {
         bytes: &[u8],
         deadline: Option<Time>,
     ) -> Result<(), StoreError> {
-        if let Some(handle) = old.filter(|&handle| self.is_growable(handle)) {
+        if let Some(handle) = old.filter(|&handle| {
+            self.is_growable(handle) && !self.slab.meta(handle).has(Meta::ENCODED)
+        }) {
             return self.write_in_place(key, handle, offset, bytes);
         }
         let attributes = self.attributes_after_edit(old);

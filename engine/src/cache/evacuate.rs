@@ -285,7 +285,7 @@ impl Cache {
         if meta.has(Meta::TTL) {
             self.wheel.replace(&mut self.slab, from, to);
         }
-        if meta.has(Meta::COLLECTION) {
+        if meta.has(Meta::ENCODED) {
             self.field_timers.hand_over(from, to);
         }
         if meta.has(Meta::CHAIN) {

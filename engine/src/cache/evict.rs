@@ -68,7 +68,9 @@ impl Cache {
                 }
                 continue;
             }
-            if class.chunks_per_page() == 1 && self.spare_long_value(class) {
+            if (class.chunks_per_page() == 1 || self.may_have_young_victim(class))
+                && self.spare_victim(class)
+            {
                 continue;
             }
             if self.evict_next(class) {
@@ -92,9 +94,9 @@ impl Cache {
         }
     }
 
-    /// Gets a page elsewhere for a class whose next victim is a long value; false if no other class has older items.
+    /// Gets a page elsewhere for a class whose next victim is long or young; false if no other class has older items.
     /// One page is not enough while the cache is above a lowered limit.
-    fn spare_long_value(&mut self, class: ClassId) -> bool {
+    fn spare_victim(&mut self, class: ClassId) -> bool {
         if self.evacuation.is_none() {
             self.look_for_page_now(class);
         }

@@ -4,7 +4,7 @@ use crate::attributes::Attributes;
 use crate::cache::write::Resolved;
 use crate::cache::{Cache, End};
 use crate::error::StoreError;
-use crate::item::{ItemValue, Layout, Meta};
+use crate::item::{Layout, Meta, Stored};
 use crate::key::Key;
 use crate::limits::{ADVANCE_WORK_MAX, EVACUATED_CHUNKS_MAX};
 use crate::slab::Handle;
@@ -148,9 +148,9 @@ impl Cache {
         attributes: &Attributes,
     ) -> Result<(), StoreError> {
         let meta = self.slab.meta(handle);
-        let value_len = ItemValue::new(&self.slab, handle, meta).len();
+        let value_len = Stored::new(&self.slab, handle, meta).len();
         let old = Layout::of(&self.slab, handle, meta);
-        let extensions = self.extensions(deadline, attributes) | meta.0 & Meta::COLLECTION;
+        let extensions = self.extensions(deadline, attributes) | meta.0 & Meta::ENCODED;
         if !meta.has(Meta::CHAIN)
             && let Some((layout, class)) = Self::inline_layout(key, value_len, extensions)
         {
@@ -177,6 +177,7 @@ impl Cache {
                     value_len,
                 );
                 self.write_attributes(new, attributes);
+                self.count_compressed(new, 1);
                 result = self.publish(key, new, Some(handle), deadline).map(|()| new);
             }
             self.unpin_item(handle);

@@ -107,7 +107,7 @@ impl Cache {
         assert_eq!(times.len(), order.len(), "field timers");
         for &(time, item) in order {
             let meta = self.slab.meta(Handle(item));
-            assert!(meta.kind() == Kind::Item && meta.has(Meta::COLLECTION));
+            assert!(meta.kind() == Kind::Item && meta.has(Meta::ENCODED));
             assert_eq!(times.get(&item), Some(&time), "field timer");
         }
         for (_, item) in self.index.iter(&self.slab) {

@@ -39,6 +39,7 @@ impl Cache {
         for chunk in unpinned {
             self.slab.free(chunk);
         }
+        self.forget_compressed();
         self.fit_budget();
     }
 

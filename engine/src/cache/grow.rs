@@ -72,7 +72,7 @@ impl Cache {
         deadline: Option<Time>,
         attributes: &Attributes,
     ) -> Result<(), StoreError> {
-        let kept = self.slab.meta(handle).0 & (Meta::CHAIN | Meta::COLLECTION);
+        let kept = self.slab.meta(handle).0 & (Meta::CHAIN | Meta::ENCODED);
         let flags = self.extensions(deadline, attributes) | kept;
         let layout = Layout::new(key.bytes().len(), 0, flags);
         let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");

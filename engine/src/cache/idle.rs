@@ -16,15 +16,26 @@ pub enum Idleness {
 }
 
 impl Cache {
-    /// Gives the marks their time. To be called several times a second.
+    /// Gives the marks their time, and frees unused dictionaries. To be called several times a second.
     pub fn tick(&mut self, now: Time) {
         self.lists.set_time(&mut self.slab, now);
+        self.free_unused_dictionaries();
+        self.resume_stalled();
     }
 
     /// Looks at a key's item and at up to `count_max` younger ones. A missing key counts as used `now`.
     pub fn idleness(&self, key: &Key<'_>, count_max: usize, now: Time) -> Idleness {
         if self.config.eviction == Eviction::S3Fifo {
-            return Idleness::Untracked;
+            if !self.is_choosing {
+                return Idleness::Untracked;
+            }
+            // A command must not begin to fail by itself, so `Auto` gives a lower bound.
+            if self
+                .find(key)
+                .is_some_and(|handle| self.slab.meta(handle).has(Meta::USED))
+            {
+                return Idleness::Since(now);
+            }
         }
         for (count, handle) in
             std::iter::successors(self.find(key), |&handle| self.slab.previous(handle).some())

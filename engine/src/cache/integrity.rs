@@ -6,7 +6,7 @@ use crate::cache::Cache;
 use crate::cache::chain::SLACK_DIVISOR;
 use crate::collection::tree::Tree;
 use crate::eviction::Eviction;
-use crate::item::{Extensions, ItemValue, Kind, Layout, Meta, SEGMENT_HEADER_BYTES, key_of};
+use crate::item::{Extensions, Kind, Layout, Meta, SEGMENT_HEADER_BYTES, Stored, key_of};
 use crate::key::Database;
 use crate::limits::DATABASES_COUNT_MAX;
 use crate::order::{ListId, ListKind, Queues};
@@ -19,6 +19,7 @@ impl Cache {
         let mut owned = Vec::new();
         self.check_items(&mut owned);
         self.check_lists();
+        self.check_compressed();
         self.check_field_timers();
         self.wheel.check_integrity(&self.slab);
         let leased_chunks = self.check_leases(&mut owned);
@@ -59,7 +60,7 @@ impl Cache {
                 "item found in another database"
             );
             key_bytes += key.len() as u64;
-            value_bytes += ItemValue::new(&self.slab, handle, meta).len() as u64;
+            value_bytes += Stored::new(&self.slab, handle, meta).len() as u64;
             with_ttl[usize::from(database.0)] += usize::from(meta.has(Meta::TTL));
             let attributes = self.item(handle).attributes();
             assert_eq!(
@@ -76,6 +77,31 @@ impl Cache {
             let counted = self.index.deadlines_count(database, deadlines_count);
             assert_eq!(count, counted, "items with a deadline");
         }
+    }
+
+    /// Every compressed string can be read, and is counted.
+    fn check_compressed(&self) {
+        let zombies = self
+            .leases
+            .handles()
+            .filter(|&handle| self.slab.meta(handle).kind() == Kind::Zombie);
+        let items = self
+            .index
+            .iter(&self.slab)
+            .map(|(_, handle)| handle)
+            .chain(zombies)
+            .map(|handle| self.item(handle));
+        let (mut count, mut saved_bytes) = (0, 0);
+        for item in items.filter(|item| item.envelope().is_some()) {
+            count += 1;
+            saved_bytes += (item.value().to_vec().len() - item.stored().len()) as u64;
+        }
+        let stats = self.stats();
+        assert_eq!(
+            (count, saved_bytes),
+            (stats.compressed_items, stats.saved_bytes),
+            "compressed strings"
+        );
     }
 
     /// Checks all trees, and collects their chunks.
@@ -202,7 +228,7 @@ impl Cache {
             let meta = self.slab.meta(handle);
             assert!(meta.has(Meta::LEASED), "lease of an unleased item");
             chunks += 1 + self.segments(handle, meta).count();
-            bytes += ItemValue::new(&self.slab, handle, meta).len() as u64;
+            bytes += Stored::new(&self.slab, handle, meta).len() as u64;
             match meta.kind() {
                 Kind::Item => {}
                 Kind::Zombie => {

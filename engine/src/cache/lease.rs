@@ -5,12 +5,14 @@
 //! its chunks are freed at the last release. Eviction passes over leased items.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use hashbrown::HashTable;
 
 use crate::cache::Cache;
+use crate::compression::{Dictionary, block_of};
 use crate::item::{
-    Extensions, ItemValue, Kind, Layout, Meta, SEGMENT_HEADER_BYTES, segment_after, within,
+    Extensions, ItemValue, Kind, Layout, Meta, SEGMENT_HEADER_BYTES, Stored, segment_after, within,
 };
 use crate::key::Key;
 use crate::slab::{Handle, Span};
@@ -23,21 +25,59 @@ pub struct Lease {
     pub(super) handle: Handle,
     parts: Vec<Span>,
     value_bytes: usize,
+    compressed: Option<Box<Unpacking>>,
+}
+
+/// How the parts of a compressed string become the leased bytes.
+#[derive(Debug)]
+struct Unpacking {
+    dictionary: Arc<Dictionary>,
+    len: usize,
+    start: usize,
 }
 
 impl Lease {
+    /// Whether its parts must be [decompressed](Self::decompress).
+    #[inline]
+    pub fn is_compressed(&self) -> bool {
+        self.compressed.is_some()
+    }
+
+    /// The leased bytes, from those of its parts.
+    ///
+    /// # Panics
+    /// If it is not compressed, or these are other bytes.
+    pub fn decompress<'a>(&self, parts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+        let Unpacking {
+            dictionary,
+            len,
+            start,
+        } = self.compressed.as_deref().expect("it is compressed");
+        let mut plain = dictionary
+            .decompress(&block_of(parts), *len)
+            .expect("stored blocks are valid");
+        plain.truncate(start + self.value_bytes);
+        plain.drain(..start);
+        plain
+    }
+
     /// Where the value lies, piece by piece; no piece is empty.
     pub fn parts(&self) -> &[Span] {
         &self.parts
     }
 
-    /// Length of the parts in bytes: of the value, unless it was narrowed.
+    /// The number of leased bytes: those of the value, unless it was narrowed.
     pub fn value_bytes(&self) -> usize {
         self.value_bytes
     }
 
     /// Cuts the parts to a range of the value's bytes. O(parts).
     pub fn narrow(&mut self, range: Range<usize>) {
+        if let Some(unpacking) = &mut self.compressed {
+            let within = within(&range, 0, self.value_bytes);
+            (unpacking.start, self.value_bytes) = (unpacking.start + within.start, within.len());
+            return;
+        }
         let (mut position, mut left) = (0, 0);
         self.parts.retain_mut(|part| {
             let within = within(&range, position, part.len());
@@ -129,17 +169,24 @@ impl Cache {
         self.touch_handle(handle);
         self.pin_item(handle);
         let meta = self.slab.meta(handle);
-        let value_bytes = ItemValue::new(&self.slab, handle, meta).len();
+        let value = self.item(handle).value();
         Some(Lease {
             handle,
             parts: self.spans(handle, meta),
-            value_bytes,
+            value_bytes: value.len(),
+            compressed: value.dictionary().map(|one| {
+                Box::new(Unpacking {
+                    dictionary: Arc::clone(one),
+                    len: value.len(),
+                    start: 0,
+                })
+            }),
         })
     }
 
     /// The whole value of a lease, even if its key has another one by now.
     pub fn leased_value(&self, lease: &Lease) -> ItemValue<'_> {
-        ItemValue::new(&self.slab, lease.handle, self.slab.meta(lease.handle))
+        self.item(lease.handle).value()
     }
 
     /// Ends a lease. Frees the item if it has left the cache meanwhile and this was its last lease.
@@ -178,7 +225,7 @@ impl Cache {
             return;
         }
         let meta = self.slab.meta(handle);
-        self.stats.leased_bytes += ItemValue::new(&self.slab, handle, meta).len() as u64;
+        self.stats.leased_bytes += Stored::new(&self.slab, handle, meta).len() as u64;
         self.pin_chunk(handle);
         self.pin_segments(handle);
     }
@@ -189,7 +236,7 @@ impl Cache {
             return;
         }
         let meta = self.slab.meta(handle);
-        self.stats.leased_bytes -= ItemValue::new(&self.slab, handle, meta).len() as u64;
+        self.stats.leased_bytes -= Stored::new(&self.slab, handle, meta).len() as u64;
         self.unpin(handle);
         if meta.kind() == Kind::Zombie {
             self.stats.zombies -= 1;

@@ -12,6 +12,7 @@
 //! | `attributes` | client flags, versions, grace times; hidden items |
 //! | `chain` | long values streamed in |
 //! | `collections`, `editor` | hashes, sets, sorted sets and lists: as values of keys; their elements |
+//! | `compress` | strings stored in fewer bytes |
 //! | `field_timers` | hashes whose fields expire |
 //! | `long_reads` | a large collection, read in steps |
 //! | `sweep` | all items in their order of use, read in steps |
@@ -29,6 +30,7 @@ mod attributes;
 mod budget;
 mod chain;
 mod collections;
+mod compress;
 mod counter;
 mod databases;
 mod depart;
@@ -58,10 +60,12 @@ mod write;
 pub use budget::{Need, Supply};
 pub use chain::{Chain, Rooms};
 pub use collections::{Draft, PackedCopy};
+pub use compress::Guide;
 pub use editor::{Editor, Put};
 pub use idle::Idleness;
 pub use lease::Lease;
 pub use long_reads::{LongReadId, Progress};
+pub(crate) use s3_fifo::FIRST_SHARE;
 pub use samples::SAMPLED_STRING_BYTES_MAX;
 pub use sweep::SWEEP_MEMORY_DIVISOR;
 
@@ -96,6 +100,8 @@ pub struct Cache {
     slab: Slab,
     index: Index,
     lists: Lists,
+    /// The policy is [`Eviction::Auto`], and the configuration has the one that is chosen.
+    is_choosing: bool,
     /// Used only by S3-FIFO.
     ghost: Option<Ghost>,
     /// Lists still to be sorted after a policy change, each with the number of items left at its tail. The last list is
@@ -112,6 +118,7 @@ pub struct Cache {
     /// still valid.
     handle_generation: u64,
     uncommitted_count: usize,
+    compression: compress::Compression,
     trees: Trees,
     long_reads: long_reads::LongReads,
     sweep: Option<Box<sweep::Sweep>>,
@@ -165,13 +172,21 @@ impl Cache {
     /// If the limits make no sense, or the system refuses the address space.
     pub fn new(config: Config) -> Result<Self, ConfigError> {
         config.check()?;
-        let pages_count = Self::pages_count(&config, config.memory_bytes_max)?;
+
         let growth_bytes_max = config.growth_bytes_max.min(ARENA_BYTES_MAX);
+        let is_choosing = config.eviction == Eviction::Auto;
         let config = Config {
+            // A change to LRU pays within a turnover, one to S3-FIFO only after several.
+            eviction: if is_choosing {
+                Eviction::S3Fifo
+            } else {
+                config.eviction
+            },
             growth_bytes_max: growth_bytes_max.max(config.memory_bytes_max),
             elements_max: config.elements_max.min(ELEMENTS_MAX),
             ..config
         };
+        let pages_count = Self::pages_count(&config, config.memory_bytes_max)?;
         let arena_pages_count = Self::pages_count(&config, config.growth_bytes_max)?;
         let mut cache = Self {
             slab: Slab::new(arena_pages_count).map_err(ConfigError::Map)?,
@@ -179,6 +194,7 @@ impl Cache {
             lists: Lists::new(config.eviction.queues()),
             ghost: (config.eviction == Eviction::S3Fifo)
                 .then(|| Ghost::new(config.memory_bytes_max)),
+            is_choosing,
             unsorted: None,
             wheel: Wheel::new(),
             field_timers: FieldTimers::default(),
@@ -187,6 +203,7 @@ impl Cache {
             held_at: None,
             handle_generation: 0,
             uncommitted_count: 0,
+            compression: compress::Compression::default(),
             trees: Trees::default(),
             long_reads: long_reads::LongReads::default(),
             sweep: None,
@@ -277,6 +294,9 @@ impl Cache {
         let index_pages = self.slab.index_count();
         Stats {
             value_bytes: self.stats.value_bytes + self.trees_bytes() as u64,
+            compressed_items: self.compression.decoders.items_count,
+            saved_bytes: self.compression.decoders.saved_bytes,
+            compression_bytes: self.compression.bytes as u64,
             items: self.index.len() as u64,
             items_with_ttl: self.wheel.count() as u64,
             pages_in_use: (self.slab.in_use_count() - index_pages) as u64,

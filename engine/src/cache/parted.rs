@@ -12,11 +12,12 @@ use crate::ghost::Ghost;
 use crate::item::Meta;
 use crate::limits::{COMPARED_ITEMS_MAX, PASSED_OVER_MAX};
 use crate::order::{ListId, ListKind, Queues};
+use crate::shadows::Comparison;
 use crate::slab::{ClassId, Handle};
 use crate::time::Time;
 
 impl Cache {
-    /// The eviction policy.
+    /// The policy by which it evicts now; never `Auto`.
     pub fn eviction(&self) -> Eviction {
         self.config.eviction
     }
@@ -26,6 +27,27 @@ impl Cache {
     /// Items that the new policy protects are safe at once. `advance` has to sort all existing items; until then a
     /// write may run out of memory although there are evictable items, and many items count as just used.
     pub fn set_eviction(&mut self, eviction: Eviction) {
+        self.is_choosing = eviction == Eviction::Auto;
+        match (eviction, self.config.eviction) {
+            (Eviction::Auto, Eviction::Lru) => {}
+            (Eviction::Auto, _) => self.switch_to(Eviction::S3Fifo),
+            _ => self.switch_to(eviction),
+        }
+    }
+
+    /// If the policy is `Auto`, changes to the one that this shows to be better.
+    pub fn choose_eviction(&mut self, comparison: &Comparison) {
+        if let Some((better, _)) = comparison.winner().filter(|_| self.is_choosing) {
+            self.switch_to(better);
+        }
+    }
+
+    /// Whether the policy is `Auto`.
+    pub fn is_choosing(&self) -> bool {
+        self.is_choosing
+    }
+
+    fn switch_to(&mut self, eviction: Eviction) {
         if eviction == self.config.eviction {
             return;
         }

@@ -304,7 +304,12 @@ impl Cache {
     #[inline]
     fn item_with(&self, handle: Handle, meta: Meta) -> Item<'_> {
         let (wheel_ms, hasher) = (self.wheel.time_ms(), &self.config.hasher);
-        Item::new(&self.slab, (handle, meta), wheel_ms, hasher)
+        Item::new(
+            &self.slab,
+            (handle, meta),
+            wheel_ms,
+            (hasher, &self.compression.decoders),
+        )
     }
 
     #[inline(always)]

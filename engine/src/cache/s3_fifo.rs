@@ -21,7 +21,7 @@ use crate::order::{ListId, ListKind, Lists};
 use crate::slab::{ClassId, Handle, Slab};
 
 /// The first list should have this fraction of a class's items.
-pub(super) const FIRST_SHARE: usize = 10;
+pub(crate) const FIRST_SHARE: usize = 10;
 
 /// An item is used. Writes only where it was not used before.
 #[inline]

@@ -23,7 +23,7 @@ impl Cache {
         let outside = match item.collection() {
             // This is asked at each write of a sampled key.
             Some(collection) => Self::tree_bytes(&collection, 8),
-            None if item.value().as_slice().is_none() => item.value().len(),
+            None if item.stored().inline.is_none() => item.stored().len(),
             None => 0,
         };
         self.slab.class_of(item.handle()).chunk_bytes() + outside

@@ -100,6 +100,7 @@ impl Cache {
             slab,
             index,
             config,
+            compression,
             ..
         } = self
         else {
@@ -108,7 +109,12 @@ impl Cache {
         while count_max > 0 && sweep.swept_count < len {
             let has_passed_some = lists.walk(slab, |slab, handle| {
                 count_max -= 1;
-                let item = Item::new(slab, (handle, slab.meta(handle)), wheel_ms, &config.hasher);
+                let item = Item::new(
+                    slab,
+                    (handle, slab.meta(handle)),
+                    wheel_ms,
+                    (&config.hasher, &compression.decoders),
+                );
                 if sweep.set(handle, true) && item.is_kept(now) {
                     let (range, hash) = (config.range_of, |key| config.hasher.hash(key));
                     let locate = |key| index.locate(slab, range(key), hash(key), handle);

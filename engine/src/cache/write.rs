@@ -1,11 +1,10 @@
 //! Writing whole values, and deleting.
 
 use crate::attributes::Attributes;
-use crate::cache::Cache;
-use crate::cache::Need;
+use crate::cache::{Cache, Need};
 use crate::error::StoreError;
 use crate::index::Full;
-use crate::item::{Extensions, ItemValue, Layout, Meta};
+use crate::item::{Extensions, Layout, Meta, Stored};
 use crate::key::{Database, Key};
 use crate::limits::{INLINE_ITEM_BYTES_MAX, KEY_BYTES_MAX, SHORT_VALUE_BYTES_MAX};
 use crate::slab::{ClassId, Handle};
@@ -109,6 +108,7 @@ impl Cache {
         (deadline, extensions): (Option<Time>, u32),
         attributes: &Attributes,
     ) -> Result<(), StoreError> {
+        self.note_string(key, value.len());
         let Some((layout, class)) = Self::inline_layout(key, value.len(), extensions) else {
             return self.store_long(key, old.is_some(), value, deadline, attributes);
         };
@@ -214,7 +214,7 @@ impl Cache {
     #[inline]
     pub(super) fn is_rewritable(&self, old: Handle, class: ClassId) -> bool {
         let meta = self.slab.meta(old);
-        !meta.has(Meta::LEASED | Meta::CHAIN | Meta::COLLECTION) && self.slab.class_of(old) == class
+        !meta.has(Meta::LEASED | Meta::CHAIN | Meta::ENCODED) && self.slab.class_of(old) == class
     }
 
     /// Gives the item at `old` another layout, in its chunk. The caller writes the value.
@@ -273,13 +273,13 @@ impl Cache {
         }
         let meta = self.slab.meta(handle);
         self.stats.key_bytes += key.bytes().len() as u64;
-        self.stats.value_bytes += ItemValue::new(&self.slab, handle, meta).len() as u64;
+        self.stats.value_bytes += Stored::new(&self.slab, handle, meta).len() as u64;
         self.start_deadline(key.range(), handle, meta, deadline);
         self.enlist(key, handle, old);
         if let Some(old) = old {
             self.index
                 .replace(&mut self.slab, key.range(), key.hash(), old, handle);
-            if meta.has(Meta::COLLECTION) {
+            if meta.has(Meta::ENCODED) {
                 self.field_timers.hand_over(old, handle);
             }
             self.detach(key.range(), old);

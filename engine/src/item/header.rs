@@ -3,7 +3,7 @@
 //! ```text
 //! bit   0 ..  7   item: key length; 255 = the length is in the long-key extension
 //! bit   8 .. 19   item: value length, or with CHAIN the slab class in whose list it is
-//! bit  20         item: the value is a collection; with CHAIN a tree
+//! bit  20         item: ENCODED, a collection or a compressed string; with CHAIN and the class of nodes a tree
 //! bit  21         item: in the class's main list (S3-FIFO)
 //! bit   0 .. 21   segment: bytes of payload
 //! bit  22 .. 23   kind: 0 free, 1 item, 2 segment, 3 zombie (laid out like an item)
@@ -19,6 +19,8 @@
 //! bit  31         item: used since it came to its place in the list (S3-FIFO)
 //! bit  31         segment: uncommitted
 //! ```
+
+use crate::slab::ClassId;
 
 const KIND_SHIFT: u32 = 22;
 const VALUE_SHIFT: u32 = 8;
@@ -49,7 +51,7 @@ impl Meta {
     /// Key length that stands for "see the long-key extension".
     pub(crate) const KEY_ESCAPE: usize = 255;
 
-    pub(crate) const COLLECTION: u32 = 1 << 20;
+    pub(crate) const ENCODED: u32 = 1 << 20;
     pub(crate) const MAIN: u32 = 1 << 21;
     const NODE: u32 = 1 << 24;
     pub(crate) const TTL_NEAR: u32 = 1 << 24;
@@ -121,7 +123,9 @@ impl Meta {
     /// Whether an item's value is a tree.
     #[inline]
     pub(crate) const fn is_tree(self) -> bool {
-        self.has(Self::CHAIN) && self.has(Self::COLLECTION)
+        self.has(Self::CHAIN)
+            && self.has(Self::ENCODED)
+            && self.value_field() == ClassId::NODE.index()
     }
 
     #[inline]

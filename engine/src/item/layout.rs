@@ -93,8 +93,7 @@ pub(crate) struct Layout {
 
 impl Layout {
     /// The flags that say what the chunk has.
-    pub(crate) const EXTENSIONS: u32 =
-        Meta::COLLECTION | Meta::TTL | Meta::CHAIN | Meta::ATTRIBUTES;
+    pub(crate) const EXTENSIONS: u32 = Meta::ENCODED | Meta::TTL | Meta::CHAIN | Meta::ATTRIBUTES;
 
     /// The layout of an item with these extensions.
     #[inline]
@@ -259,7 +258,7 @@ impl Extensions {
     /// The segments of a long string; none for any other value.
     #[inline]
     pub(crate) fn segments(slab: &Slab, handle: Handle, meta: Meta) -> Segments {
-        match meta.has(Meta::CHAIN) && !meta.has(Meta::COLLECTION) {
+        match meta.has(Meta::CHAIN) && !meta.is_tree() {
             true => Self::chain(slab, handle, meta),
             false => Segments::NONE,
         }

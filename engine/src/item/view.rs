@@ -1,13 +1,14 @@
 //! Items as readers see them: borrowed from the cache, copied nowhere.
 
 use std::num::NonZeroU128;
-use std::ops::Range;
 
 use crate::attributes::Attributes;
 use crate::collection::tree::Tree;
 use crate::collection::{Collection, Packed};
+use crate::compression::{Decoders, Envelope};
 use crate::item::header::Meta;
-use crate::item::layout::{Extensions, Layout, SEGMENT_HEADER_BYTES, segment_after};
+use crate::item::layout::{Extensions, Layout};
+use crate::item::{ItemValue, Stored};
 use crate::key::KeyHasher;
 use crate::slab::{Handle, Slab};
 use crate::time::Time;
@@ -20,6 +21,7 @@ pub struct Item<'a> {
     meta: Meta,
     wheel_ms: u64,
     hasher: &'a KeyHasher,
+    decoders: &'a Decoders,
 }
 
 impl<'a> Item<'a> {
@@ -32,7 +34,7 @@ impl<'a> Item<'a> {
         slab: &'a Slab,
         (handle, meta): (Handle, Meta),
         wheel_ms: u64,
-        hasher: &'a KeyHasher,
+        (hasher, decoders): (&'a KeyHasher, &'a Decoders),
     ) -> Self {
         Self {
             slab,
@@ -40,6 +42,7 @@ impl<'a> Item<'a> {
             meta,
             wheel_ms,
             hasher,
+            decoders,
         }
     }
 
@@ -56,15 +59,43 @@ impl<'a> Item<'a> {
     }
 
     /// Its value, which means nothing if it is a collection.
-    #[inline]
+    #[inline(always)]
     pub fn value(&self) -> ItemValue<'a> {
-        ItemValue::new(self.slab, self.handle, self.meta)
+        ItemValue::new(
+            self.stored(),
+            self.envelope()
+                .map(|envelope| (envelope, &self.decoders[envelope.slot])),
+        )
+    }
+
+    /// Whether its value is a string.
+    #[inline(always)]
+    pub fn is_string(&self) -> bool {
+        !self.meta.has(Meta::ENCODED) || self.envelope().is_some()
     }
 
     /// Its value, if that is a string.
     #[inline(always)]
     pub fn string(&self) -> Option<ItemValue<'a>> {
-        (!self.meta.has(Meta::COLLECTION)).then(|| self.value())
+        self.is_string().then(|| self.value())
+    }
+
+    /// Its value, if that is a string in one piece and not compressed.
+    #[inline(always)]
+    pub fn plain_slice(&self) -> Option<&'a [u8]> {
+        (!self.meta.has(Meta::ENCODED | Meta::CHAIN)).then(|| self.stored().inline)?
+    }
+
+    #[inline(always)]
+    pub(crate) fn stored(&self) -> Stored<'a> {
+        Stored::new(self.slab, self.handle, self.meta)
+    }
+
+    #[inline(always)]
+    pub(crate) fn envelope(&self) -> Option<Envelope> {
+        self.meta
+            .has(Meta::ENCODED)
+            .then(|| envelope_at(self.slab, self.handle, self.meta))?
     }
 
     /// Its value, if that is a collection.
@@ -78,8 +109,11 @@ impl<'a> Item<'a> {
 
     #[inline(always)]
     pub(crate) fn packed(&self) -> Option<Packed<'a>> {
-        let value = self.meta.has(Meta::COLLECTION).then(|| self.value())?;
-        value.as_slice().map(Packed)
+        let bytes = self
+            .meta
+            .has(Meta::ENCODED)
+            .then(|| self.stored().inline)??;
+        (!Envelope::is_tag(bytes[0])).then_some(Packed(bytes))
     }
 
     /// When it expires, if ever.
@@ -125,135 +159,8 @@ impl<'a> Item<'a> {
     }
 }
 
-/// A value: one slice, or the parts of a long one.
-#[derive(Clone, Copy)]
-pub struct ItemValue<'a> {
-    slab: &'a Slab,
-    inline: Option<&'a [u8]>,
-    first: Option<Handle>,
-    len: usize,
-}
-
-impl<'a> ItemValue<'a> {
-    /// A copy of its bytes.
-    pub fn to_vec(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(self.len());
-        self.copy_to(&mut bytes);
-        bytes
-    }
-
-    #[inline(always)]
-    pub(crate) fn new(slab: &'a Slab, handle: Handle, meta: Meta) -> Self {
-        if meta.has(Meta::CHAIN) {
-            let chain = Extensions::segments(slab, handle, meta);
-            return Self {
-                slab,
-                inline: None,
-                first: chain.first.some(),
-                len: chain.len,
-            };
-        }
-        let layout = Layout::of(slab, handle, meta);
-        let bytes = slab.bytes(handle, layout.value_at(), layout.inline_len);
-        Self {
-            slab,
-            inline: Some(bytes),
-            first: None,
-            len: bytes.len(),
-        }
-    }
-
-    /// Bytes in the value.
-    #[inline]
-    pub fn len(&self) -> usize {
-        self.len
-    }
-
-    /// Whether it is the empty value.
-    #[inline]
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
-    /// The whole value, if it lies in one piece: always below a few KiB.
-    #[inline]
-    pub fn as_slice(&self) -> Option<&'a [u8]> {
-        self.inline
-    }
-
-    /// The value piece by piece, in order; no piece is empty.
-    #[inline]
-    pub fn parts(&self) -> Parts<'a> {
-        let inline = self.inline.filter(|bytes| !bytes.is_empty());
-        Parts {
-            slab: self.slab,
-            inline,
-            next: self.first,
-        }
-    }
-
-    /// The bytes in `range`, cut to the value's length, piece by piece; no piece is empty.
-    pub fn parts_in(&self, range: Range<usize>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let mut position = 0;
-        self.parts()
-            .map_while(move |part| {
-                let within = within(&range, position, part.len());
-                let is_behind = position >= range.end;
-                position += part.len();
-                (!is_behind).then(|| &part[within])
-            })
-            .filter(|part| !part.is_empty())
-    }
-
-    /// Appends a copy to `target`.
-    pub fn copy_to(&self, target: &mut Vec<u8>) {
-        target.reserve_exact(self.len);
-        for part in self.parts() {
-            target.extend_from_slice(part);
-        }
-    }
-}
-
-/// The part of `range` that lies in a piece of `length` at `position`, relative to that piece. May be empty.
-pub(crate) fn within(range: &Range<usize>, position: usize, length: usize) -> Range<usize> {
-    let inside = |at: usize| at.saturating_sub(position).min(length);
-    let from = inside(range.start);
-    from..inside(range.end).max(from)
-}
-
-/// The pieces of a value.
-#[derive(Clone)]
-pub struct Parts<'a> {
-    slab: &'a Slab,
-    inline: Option<&'a [u8]>,
-    next: Option<Handle>,
-}
-
-impl<'a> Parts<'a> {
-    /// The pieces of the chain that starts at this segment.
-    pub(crate) fn of_chain(slab: &'a Slab, first: Handle) -> Self {
-        Self {
-            slab,
-            inline: None,
-            next: first.some(),
-        }
-    }
-}
-
-impl<'a> Iterator for Parts<'a> {
-    type Item = &'a [u8];
-
-    #[inline]
-    fn next(&mut self) -> Option<&'a [u8]> {
-        if let Some(bytes) = self.inline.take() {
-            return Some(bytes);
-        }
-        let segment = self.next?;
-        self.next = segment_after(self.slab, segment);
-        let payload_bytes = self.slab.meta(segment).payload_bytes();
-        Some(
-            self.slab
-                .bytes(segment, SEGMENT_HEADER_BYTES, payload_bytes),
-        )
-    }
+/// Not inlined, since plain strings would pay for the larger code.
+#[inline(never)]
+fn envelope_at(slab: &Slab, handle: Handle, meta: Meta) -> Option<Envelope> {
+    Envelope::decode(Stored::new(slab, handle, meta).parts().next()?)
 }

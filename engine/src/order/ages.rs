@@ -150,6 +150,22 @@ impl Ages {
         Some(self.made[marks.iter().rposition(|&mark| mark == handle)?])
     }
 
+    /// When the oldest mark at an item was made.
+    pub(super) fn first_mark_at(&self, list: ListId, handle: Handle) -> Option<u64> {
+        let marks = &self.marks[list.index()][..self.count];
+        Some(self.made[marks.iter().position(|&mark| mark == handle)?])
+    }
+
+    /// Finds the place for an item that was not used since `clock`. Returns the next older item, and whether the new one has got marks.
+    pub(super) fn insert(&mut self, list: ListId, handle: Handle, clock: u64) -> (Handle, bool) {
+        let first = self.made[..self.count].partition_point(|&made| made < clock);
+        let (earlier, later) = self.marks[list.index()][..self.count].split_at_mut(first);
+        let older = earlier.last().copied().unwrap_or(Handle::NONE);
+        let count = later.iter().take_while(|&&mark| mark == older).count();
+        later[..count].fill(handle);
+        (older, count > 0)
+    }
+
     /// Forgets all marks; the clock goes on.
     pub(super) fn clear(&mut self) {
         self.count = 0;
@@ -205,9 +221,8 @@ impl Ages {
 
     /// A lower bound of how long ago an item was used.
     pub(super) fn idle_min(&self, list: ListId, handle: Handle) -> u64 {
-        let marks = &self.marks[list.index()][..self.count];
-        let first = marks.iter().position(|&mark| mark == handle);
-        first.map_or(0, |mark| self.clock - self.made[mark])
+        self.first_mark_at(list, handle)
+            .map_or(0, |made| self.clock - made)
     }
 
     /// Forgets the oldest mark if no list has it or the one after it. Otherwise forgets the mark whose

@@ -62,6 +62,7 @@ impl Lists {
         }
         if let Some(left) = before.passed.some()
             && self.ages.last_mark_at(list, left).is_none()
+            && self.pass.as_ref().is_none_or(|pass| pass.next != left)
         {
             slab.set_meta(left, slab.meta(left).without(Meta::MARKED));
         }
@@ -70,10 +71,13 @@ impl Lists {
         true
     }
 
-    /// Moves the age marks and the cursor at `from` to `to`; false if there are none.
+    /// Moves the age marks and the cursors at `from` to `to`; false if there are none.
     pub(super) fn move_marks(&mut self, list: ListId, from: Handle, to: Handle) -> bool {
         let cursor = (self.cursors.get_mut(list.index())).filter(|cursor| cursor.passed == from);
-        cursor.map(|cursor| cursor.passed = to).is_some() | self.ages.replace(list, from, to)
+        let pass = self.pass.as_mut().filter(|pass| pass.next == from);
+        cursor.map(|cursor| cursor.passed = to).is_some()
+            | pass.map(|pass| pass.next = to).is_some()
+            | self.ages.replace(list, from, to)
     }
 }
 

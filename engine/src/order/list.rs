@@ -51,6 +51,14 @@ impl List {
         self.count += 1;
     }
 
+    /// Adds an item in front of `older`, or as the last if that is none.
+    pub(super) fn insert_before(&mut self, slab: &mut Slab, older: Handle, handle: Handle) {
+        let younger = older.some().map_or(self.tail, |older| slab.previous(older));
+        slab.replace_links(handle, [younger, older]);
+        self.replace(slab, handle, handle);
+        self.count += 1;
+    }
+
     /// Takes an item out.
     #[inline]
     pub(super) fn remove(&mut self, slab: &mut Slab, handle: Handle) {

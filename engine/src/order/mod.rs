@@ -6,17 +6,18 @@ mod cursors;
 mod id;
 mod list;
 mod next;
-
-pub(crate) use ages::Idle;
-pub(crate) use id::{ListId, ListKind};
+mod pass;
 
 use ages::Ages;
+pub(crate) use ages::Idle;
 use cursors::Cursor;
 use id::LISTS_COUNT;
+pub(crate) use id::{ListId, ListKind};
 use list::List;
+pub(crate) use pass::UnusedSince;
 
 use crate::Time;
-use crate::item::{ItemValue, Meta};
+use crate::item::{Meta, Stored};
 use crate::limits::PAGE_BYTES;
 use crate::slab::{CLASSES_COUNT, ClassId, Handle, Slab};
 
@@ -47,6 +48,7 @@ pub(crate) struct Lists {
     queues: Queues,
     /// One for each list during a walk.
     cursors: Vec<Cursor>,
+    pass: Option<pass::Pass>,
 }
 
 impl Lists {
@@ -61,6 +63,7 @@ impl Lists {
             ages: Ages::new(queues.kinds_count() * CLASSES_COUNT),
             queues,
             cursors: Vec::new(),
+            pass: None,
         }
     }
 
@@ -150,6 +153,7 @@ impl Lists {
     pub(crate) fn clear(&mut self) {
         self.lists = [List::EMPTY; LISTS_COUNT];
         self.ages.clear();
+        self.pass = None;
         self.cursors.fill(Cursor::at(self.ages.clock()));
     }
 
@@ -203,7 +207,7 @@ impl Lists {
         let segments_bytes = match meta.has(Meta::CHAIN) {
             // Using the newest item again makes no other one older.
             true if self.lists[list.index()].head() == handle => return self.ages.advance(1),
-            true => ItemValue::new(slab, handle, meta).len(),
+            true => Stored::new(slab, handle, meta).len(),
             false => 0,
         };
         let chunk_bytes = list.class().chunk_bytes();

@@ -245,8 +245,8 @@ mod mapped {
     use super::{HUGE_PAGE_BYTES, Mapping, Populate, Region};
 
     /// Arenas from this size on ask for huge pages. Random reads then miss the TLB far less; such a miss
-    /// costs as much as a cache miss or, in a virtual machine, several. Chunks are handed out from the
-    /// arena's start, so at most one huge page is resident of which a part was never used.
+    /// costs as much as a cache miss or, in a virtual machine, several. Resident pages are used first, so only a
+    /// few MiB of them stay unused.
     const HUGE_ARENA_BYTES_MIN: usize = 64 << 20;
 
     impl Region {

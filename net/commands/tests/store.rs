@@ -7,7 +7,7 @@ use fulmar_commands::table::lookup;
 use fulmar_engine::{Config, KeyHasher, Time};
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::{Encoder, RespVersion};
-use fulmar_shard::snapshot::{Contents, Damage, Occasion, Summary, encode_header};
+use fulmar_shard::snapshot::{Contents, Damage, Format, Occasion, Summary, encode_header};
 use fulmar_shard::{Now, Placement, RangeOf, Shard, Single};
 
 const SEEDS: [u64; 4] = [1, 2, 3, 4];
@@ -62,8 +62,8 @@ impl Store {
     }
 
     pub(crate) fn begin_saving(&mut self) {
-        self.file = encode_header(FILE_ID);
-        self.shard.begin_saving(FILE_ID);
+        self.file = encode_header(FILE_ID, Format::Compressed);
+        self.shard.begin_saving(FILE_ID, Format::Compressed);
     }
 
     /// Takes a step. True if the snapshot has caught up.
@@ -79,6 +79,7 @@ impl Store {
         let (block, stream) = self.shard.finish_saving(self.now);
         self.shard.end_saving();
         let summary = Summary {
+            format: Format::Compressed,
             unix_ms: self.now.unix_ms.cast_unsigned(),
             occasion: Occasion::Stop,
             seeds: SEEDS,

@@ -14,15 +14,18 @@ use crate::machine;
 pub struct System {
     /// Whether io_uring may be used.
     pub(crate) has_rings: bool,
+    /// Those of all cores.
+    cpus: Vec<usize>,
     pub(crate) snapshot_thread: SnapshotThread,
     is_stopping: Mutex<bool>,
     stopping: Condvar,
 }
 
 impl System {
-    pub(crate) fn new(has_rings: bool) -> Self {
+    pub(crate) fn new(has_rings: bool, cpus: Vec<usize>) -> Self {
         Self {
             has_rings,
+            cpus,
             ..Self::default()
         }
     }
@@ -40,6 +43,13 @@ impl Host for System {
     }
 
     fn in_background(&self, name: &str, job: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        let cpus = self.cpus.clone();
+        let job = move || {
+            // It would otherwise share one CPU with the core that has started it.
+            machine::pin_to(&cpus);
+            machine::yield_to_others();
+            job();
+        };
         thread::Builder::new()
             .name(name.into())
             .spawn(job)

@@ -43,6 +43,7 @@ impl Running {
             client_buffer_bytes_max: 16 << 20,
             return_after_ms: None,
             eviction: Eviction::Lru,
+            compression_exempt: Vec::new(),
             prefix_separators: Some(":".to_owned()),
             hot_key_rps: 1_000,
             hot_copy_ms: 250,
@@ -210,7 +211,7 @@ fn items_that_are_read_survive_a_scan_with_s3_fifo() {
         client.write_all(&set_policy("lfu")).expect("sent");
         let refused = b"-ERR CONFIG SET failed (possibly related to argument 'maxmemory-policy') - \
             argument(s) must be one of the following: volatile-lru, volatile-lfu, volatile-random, \
-            volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction, allkeys-s3-fifo\r\n";
+            volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction, allkeys-s3-fifo, allkeys-auto\r\n";
         expect(&mut client, refused);
     }
 }

@@ -22,6 +22,11 @@ impl Shard {
         self.cache.set_eviction(eviction);
     }
 
+    /// See [`Cache::choose_eviction`].
+    pub fn choose_eviction(&mut self, comparison: &fulmar_engine::Comparison) {
+        self.cache.choose_eviction(comparison);
+    }
+
     /// See [`Cache::leave_untouched`].
     pub fn leave_untouched(&mut self, is_on: bool) {
         self.cache.leave_untouched(is_on);

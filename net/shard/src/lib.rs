@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 mod change;
+mod compression;
 mod databases;
 mod delayed_flush;
 mod digests;
@@ -46,6 +47,7 @@ mod waiters;
 mod watch;
 
 pub use change::{Cause, Change, CollectionEdit, Edit, Effect, Extent, Listener};
+pub use compression::{Demand, Learner, Lesson};
 pub use databases::Databases;
 pub use delayed_flush::DelayedFlush;
 pub use digests::{Digests, parse_ranges};

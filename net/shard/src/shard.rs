@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use fulmar_cluster::replication::Receipts;
-use fulmar_cluster::replication::Role;
+use fulmar_cluster::replication::{Receipts, Role};
 use fulmar_cluster::{NodeId, Range, RangeSet, ShardIndex};
 use fulmar_engine::{Cache, Chain, Config, ConfigError, Database, Key, Time};
 
-use crate::Pace;
 use crate::change::{Consumer, Consumers};
+use crate::compression::Compression;
 use crate::delayed_flush::DelayedFlush;
 use crate::hot_keys::{HotKeys, Use};
 use crate::keyspace::memo::Memo;
@@ -21,7 +20,8 @@ use crate::transfer::CopyTarget;
 use crate::undo::UndoLog;
 use crate::watch::{WatchToken, WatchesFull};
 use crate::{
-    Budget, Change, Databases, Held, MemcachedCounts, Now, Random, Reservations, ShardStats, Waiter,
+    Budget, Change, Databases, Held, MemcachedCounts, Now, Pace, Random, Reservations, ShardStats,
+    Waiter,
 };
 
 /// The most bytes of scratch space that are kept between commands.
@@ -37,6 +37,7 @@ pub struct Shard {
     pub pace: Pace,
     pub(crate) hot_keys: HotKeys,
     pub(crate) survey: Survey,
+    pub(crate) compression: Option<Box<Compression>>,
     pub(crate) copy_targets: Vec<CopyTarget>,
     pub(crate) replica: Option<Box<Replica>>,
     pub(crate) receipts: Receipts,
@@ -111,7 +112,8 @@ impl Shard {
             undo_log: UndoLog::default(),
             consumers: Consumers::new(),
             hot_keys: HotKeys::new(0, seed),
-            survey: Survey::OFF,
+            survey: Survey::default(),
+            compression: None,
             pace: Pace::AtOnce,
             copy_targets: Vec::new(),
             replica: None,
@@ -237,6 +239,7 @@ impl Shard {
     pub fn stats(&self, now: Now) -> ShardStats {
         ShardStats {
             engine: self.cache.stats(),
+            eviction: self.cache.eviction(),
             databases: { 0..self.cache.databases_count() }
                 .map(|number| self.count_keys(Database(number), now))
                 .collect(),
@@ -366,6 +369,7 @@ impl Shard {
         self.pass_turns(now);
         self.consumers.refresh();
         self.hot_keys.advance(now.time);
+        self.keep_hot_keys_plain();
     }
 
     /// Counts a read of a key, for the detection of hot keys and for the eviction in its copies.

@@ -20,6 +20,8 @@ pub struct KeyCounts {
 pub struct ShardStats {
     /// The engine's counts and sizes.
     pub engine: Stats,
+    /// The policy by which it evicts now.
+    pub eviction: fulmar_engine::Eviction,
     /// The keys of each database.
     pub databases: Vec<KeyCounts>,
     /// Keys watched right now.
@@ -47,6 +49,7 @@ impl ShardStats {
     /// Adds the statistics of another shard.
     pub fn add(&mut self, other: &Self) {
         add_engine(&mut self.engine, &other.engine);
+        self.eviction = other.eviction;
         let databases_count = self.databases.len().max(other.databases.len());
         self.databases.resize(databases_count, KeyCounts::default());
         for (sum, more) in self.databases.iter_mut().zip(&other.databases) {
@@ -82,6 +85,9 @@ fn add_engine(sum: &mut Stats, other: &Stats) {
         items_with_ttl,
         key_bytes,
         value_bytes,
+        compressed_items,
+        saved_bytes,
+        compression_bytes,
         pages_in_use,
         pages_resident,
         pages_total,
@@ -107,6 +113,9 @@ fn add_engine(sum: &mut Stats, other: &Stats) {
     sum.items_with_ttl += items_with_ttl;
     sum.key_bytes += key_bytes;
     sum.value_bytes += value_bytes;
+    sum.compressed_items += compressed_items;
+    sum.saved_bytes += saved_bytes;
+    sum.compression_bytes += compression_bytes;
     sum.pages_in_use += pages_in_use;
     sum.pages_resident += pages_resident;
     sum.pages_total += pages_total;

@@ -6,10 +6,11 @@
 //! for values of 8 bytes or more). All bytes are letters, digits, `-` and `_`: they need no
 //! escaping in JSON. Writing is two copies, checking two compares, neither allocates.
 
-use super::mix;
-use super::sizes::{VALUE_BYTES_MAX, ValueSizes};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+
+use super::mix;
+use super::sizes::{VALUE_BYTES_MAX, ValueSizes};
 
 /// Length of the pattern: small enough to stay in the CPU's first two cache levels.
 const PATTERN_BYTES: usize = 16 * 1024;
@@ -146,9 +147,10 @@ impl Value<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashSet;
+
     use super::{PATTERN_BYTES, Values};
     use crate::workload::sizes::ValueSizes;
-    use std::collections::HashSet;
 
     fn values(spec: &str, seed: u64) -> Values {
         Values::new(ValueSizes::parse(spec).expect("a spec"), seed)

@@ -35,6 +35,7 @@ def scans_through_a_restart(context):
         victim.kill()
         victim.start()
         cluster.wait_ready()
+        equal(link.ok("EXISTS", *NAMES), len(NAMES), "the keys after the restart")
         for (command, seen, share), cursor in zip(scans, cursors, strict=True):
             if cursor != b"0":
                 scan(link, command, cursor, seen, len(NAMES) + 1)

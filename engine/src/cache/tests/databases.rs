@@ -146,7 +146,7 @@ fn compare(cache: &Cache, maps: &mut [Map], now: Time) {
         map.retain(|number, (value, deadline)| {
             let bytes = number.to_le_bytes();
             let item = cache.peek(&key_in(database, &bytes), now);
-            let held = item.map(|item| (item.value().as_slice(), item.deadline()));
+            let held = item.map(|item| (item.plain_slice(), item.deadline()));
             let is_held = held == Some((Some(value), *deadline));
             let may_miss = has_evicted && cache.config.eviction.may_lose(deadline.is_some());
             assert!(is_held || held.is_none() && may_miss, "{database} {number}");

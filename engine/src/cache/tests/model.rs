@@ -14,7 +14,7 @@ use crate::cache::{Cache, Chain, Lease};
 use crate::config::Config;
 use crate::error::{IncrError, StoreError};
 use crate::eviction::Eviction;
-use crate::item::{ItemValue, Meta};
+use crate::item::Meta;
 use crate::key::{Key, KeyHasher};
 use crate::limits::PAGE_BYTES;
 use crate::slab::{ClassId, Handle, Populate};
@@ -338,9 +338,7 @@ impl Pair {
             lease.parts().iter().map(|part| part.len()).sum::<usize>(),
             value.len()
         );
-        let slab = &self.cache.slab;
-        let mut held = Vec::new();
-        ItemValue::new(slab, lease.handle, slab.meta(lease.handle)).copy_to(&mut held);
+        let held = self.cache.leased_value(lease).to_vec();
         assert!(held == value, "a leased value changed");
     }
 

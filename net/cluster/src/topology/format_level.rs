@@ -16,6 +16,8 @@ impl FormatLevel {
     pub const RECEIPTS: Self = Self(3);
     /// The layout `whole`, which came with the same release.
     pub const LAYOUTS: Self = Self::RECEIPTS;
+    /// Compressed strings, in memory and in snapshots.
+    pub const COMPRESSION: Self = Self::RECEIPTS;
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::RECEIPTS;
 

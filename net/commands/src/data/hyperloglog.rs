@@ -105,7 +105,7 @@ fn is_dense(value: &StringValue<'_>) -> Parsed<bool> {
 }
 
 /// What follows the header. A sparse value with more than two bytes for a register is corrupted, whatever they are.
-fn body<'a>(value: &StringValue<'a>) -> Cow<'a, [u8]> {
+fn body<'a>(value: &'a StringValue<'_>) -> Cow<'a, [u8]> {
     let range = HEADER_BYTES..value.len().min(HEADER_BYTES + 2 * REGISTERS_COUNT + 2);
     match value.parts_in(range.clone()).next() {
         Some(all) if all.len() == range.len() => all.into(),
@@ -311,13 +311,11 @@ fn add_to_dense(call: &mut Call<'_>) -> Replied {
     };
     entry.edit(KeyEvent::PfAdd, extent, |edit| -> Replied {
         for (index, value) in elements.iter().map(|element| register_of(element)) {
-            let ((offset, shift), string) = (
-                place_of(index),
-                edit.string().ok_or(CommandError::OutOfMemory)?,
-            );
-            let mut bytes = string.parts_in(offset..offset + 2).flatten().copied();
-            let word = u16::from_le_bytes([(); 2].map(|()| bytes.next().unwrap_or(0)));
-            drop(bytes);
+            let ((offset, shift), mut bytes) = (place_of(index), [0; 2]);
+            if !edit.read(offset, &mut bytes) {
+                return Err(CommandError::OutOfMemory);
+            }
+            let word = u16::from_le_bytes(bytes);
             if word >> shift & 63 < value.into() {
                 if !std::mem::replace(&mut has_changed, true) {
                     edit.write(HEADER_BYTES - 1, &[OUTDATED])?;

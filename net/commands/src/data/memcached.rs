@@ -206,8 +206,7 @@ fn reply_if_simple(
     reply: &mut dyn ValueSink,
 ) -> bool {
     let Some(value) = item
-        .string()
-        .and_then(|value| value.as_slice())
+        .plain_slice()
         .filter(|value| value.len() <= SHORT_BYTES_MAX)
     else {
         return false;

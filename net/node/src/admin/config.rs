@@ -46,6 +46,8 @@ enum Parameter {
     BusyReplyThreshold,
     ClientOutputBufferLimit,
     ClusterEnabled,
+    Compression,
+    CompressionExempt,
     Databases,
     Dbfilename,
     Dir,
@@ -80,7 +82,7 @@ enum Parameter {
 }
 
 /// All parameters, sorted by name.
-const PARAMETERS: [(&str, Parameter); 36] = [
+const PARAMETERS: [(&str, Parameter); 38] = [
     ("aclfile", Parameter::Aclfile),
     ("appendonly", Parameter::Appendonly),
     ("bind", Parameter::Bind),
@@ -91,6 +93,8 @@ const PARAMETERS: [(&str, Parameter); 36] = [
         Parameter::ClientOutputBufferLimit,
     ),
     ("cluster-enabled", Parameter::ClusterEnabled),
+    ("compression", Parameter::Compression),
+    ("compression-exempt", Parameter::CompressionExempt),
     ("databases", Parameter::Databases),
     ("dbfilename", Parameter::Dbfilename),
     ("dir", Parameter::Dir),
@@ -133,7 +137,7 @@ const TOO_MANY_CLIENTS: &str =
     "The operating system is not able to handle the specified number of clients";
 /// The eviction policies by Redis's names, in Redis's order. A policy that does not exist here means the one
 /// that is most like it.
-const POLICIES: [(&str, Eviction); 9] = [
+const POLICIES: [(&str, Eviction); 10] = [
     ("volatile-lru", Eviction::VolatileLru),
     ("volatile-lfu", Eviction::VolatileLru),
     ("volatile-random", Eviction::VolatileLru),
@@ -143,9 +147,10 @@ const POLICIES: [(&str, Eviction); 9] = [
     ("allkeys-random", Eviction::Lru),
     ("noeviction", Eviction::Never),
     ("allkeys-s3-fifo", Eviction::S3Fifo),
+    ("allkeys-auto", Eviction::Auto),
 ];
 const NOT_A_POLICY: &str = "argument(s) must be one of the following: volatile-lru, volatile-lfu, \
-     volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction, allkeys-s3-fifo";
+     volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction, allkeys-s3-fifo, allkeys-auto";
 pub(super) const NOT_MEMORY: &str = "argument must be a memory value";
 pub(super) const NOT_AN_INTEGER: &str = "argument couldn't be parsed into an integer";
 /// Each entry can take some kilobytes.
@@ -201,6 +206,8 @@ impl Parameter {
             Self::BusyReplyThreshold => config.busy_ms.to_string(),
             Self::ScriptTimeLimit => config.script_ms_max.to_string(),
             Self::Databases => config.databases.count.to_string(),
+            Self::Compression => config.compression.into(),
+            Self::CompressionExempt => config.compression_exempt.clone(),
             Self::Dbfilename => SNAPSHOT_FILE.into(),
             Self::Dir => config.snapshot_directory.clone(),
             Self::LatencyMonitorThreshold => config.latency_ms.to_string(),
@@ -379,6 +386,11 @@ fn simple_change(parameter: Parameter, value: &[u8]) -> Result<ConfigChange, &'s
             b"yes" => Ok(ConfigChange::ProtectedMode(true)),
             b"no" => Ok(ConfigChange::ProtectedMode(false)),
             _ => Err("argument must be 'yes' or 'no'"),
+        },
+        Parameter::Compression => match value.to_ascii_lowercase().as_slice() {
+            b"auto" => Ok(ConfigChange::Compression(true)),
+            b"off" => Ok(ConfigChange::Compression(false)),
+            _ => Err("argument must be 'auto' or 'off'"),
         },
         Parameter::Requirepass => Ok(ConfigChange::Password(
             (!value.is_empty()).then(|| Password::new(value)),

@@ -41,6 +41,7 @@ impl Process {
             ConfigChange::MemoryMax(bytes) => self.set_memory_bytes_max(bytes),
             ConfigChange::Eviction(eviction) => self.set_eviction(eviction),
             ConfigChange::SnapshotSeconds(seconds) => self.snapshots.set_every_seconds(seconds),
+            ConfigChange::Compression(is_on) => self.learner.set_on(is_on),
             ConfigChange::TlsFile(..) => {}
         }
     }

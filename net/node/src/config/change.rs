@@ -28,6 +28,8 @@ pub enum ConfigChange {
     MemoryMax(u64),
     /// `maxmemory-policy`.
     Eviction(Eviction),
+    /// `compression`: whether it is `auto`.
+    Compression(bool),
     /// `loglevel`.
     LogLevel(LogLevel),
     /// `notify-keyspace-events`.

@@ -143,6 +143,8 @@ pub struct Config {
     pub value_bytes_max: usize,
     /// Which items are evicted.
     pub eviction: Eviction,
+    /// The values of keys with these prefixes are never compressed, nor learnt from.
+    pub compression_exempt: Vec<String>,
     /// The characters at which keys are split into parts; `None`: no samples are taken for prefixes and the curve.
     pub prefix_separators: Option<String>,
     /// The accesses per second that make a key hot; 0: no key is.

@@ -3,7 +3,7 @@
 //! Cores apply those of their shards at their next tick, within a tenth of a second.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use fulmar_engine::Eviction;
@@ -23,8 +23,7 @@ pub(crate) struct Tuning {
     pub(crate) memory_limit: MemoryLimit,
     /// Whether clients of other machines are refused while the default user has no password.
     pub(crate) is_protected: AtomicBool,
-    /// Its index in the list of all policies.
-    eviction: AtomicUsize,
+    eviction: Mutex<Eviction>,
     /// Each connection uses the one that exists when it begins.
     http_config: Mutex<Arc<http::Config>>,
 }
@@ -37,7 +36,7 @@ impl Tuning {
             unneeded: Mutex::default(),
             memory_limit: MemoryLimit::new(config, machine),
             is_protected: AtomicBool::new(config.is_protected),
-            eviction: AtomicUsize::new(place_of(config.eviction)),
+            eviction: Mutex::new(config.eviction),
             http_config: Mutex::new(http_config(config, &config.http_hosts)),
         }
     }
@@ -61,11 +60,11 @@ impl Tuning {
     }
 
     pub(crate) fn eviction(&self) -> Eviction {
-        Eviction::ALL[self.eviction.load(Ordering::Relaxed)]
+        *lock(&self.eviction)
     }
 
     pub(crate) fn set_eviction(&self, eviction: Eviction) {
-        self.eviction.store(place_of(eviction), Ordering::Relaxed);
+        *lock(&self.eviction) = eviction;
     }
 
     pub(crate) fn http_config(&self) -> Arc<http::Config> {
@@ -76,11 +75,6 @@ impl Tuning {
     pub(crate) fn set_http_hosts(&self, config: &Config, names: &[String]) {
         *lock(&self.http_config) = http_config(config, names);
     }
-}
-
-fn place_of(eviction: Eviction) -> usize {
-    let place = Eviction::ALL.iter().position(|&one| one == eviction);
-    place.expect("it is one of all")
 }
 
 fn http_config(config: &Config, names: &[String]) -> Arc<http::Config> {

@@ -262,6 +262,7 @@ impl<'n, B: Backend> Core<'n, B> {
                     self.dispatcher.can_execute(&self.backlog)
                         || self.expiry_pacer.budget(self.dispatcher.now().time.0) > 0
                         || self.snapshots.pace == Pace::Now
+                        || self.dispatcher.compression.is_due
                         || self.dispatcher.has_work()
                 }
             };
@@ -299,6 +300,9 @@ impl<'n, B: Backend> Core<'n, B> {
         self.serve_woken();
         self.rearm_starved();
         self.reclaim_expired();
+        if self.dispatcher.compression.is_due {
+            self.dispatcher.compress();
+        }
         self.pool.shrink();
         self.drive_snapshots();
         self.drive_cluster();

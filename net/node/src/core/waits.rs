@@ -59,6 +59,7 @@ impl<B: Backend> Core<'_, B> {
                 .backlog
                 .iter_mut()
                 .for_each(|batch| batch.waits_for_key = false),
+            (Wake::Compression, _) => self.dispatcher.compression.is_due = true,
             (Wake::Memory, _) => self.balance(Balancer::resume),
             _ => {}
         }

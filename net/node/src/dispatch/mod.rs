@@ -14,6 +14,7 @@
 
 mod batches;
 mod cleanups;
+mod compression;
 mod cuts;
 pub(crate) mod fanout;
 pub(crate) mod fiber;
@@ -160,6 +161,7 @@ pub(crate) struct Dispatcher<'n> {
     /// The other nodes, if this one belongs to a cluster.
     nodes: Option<Box<RemoteNodes<'n>>>,
     applied: AppliedSettings,
+    pub(crate) compression: compression::CompressionPacer,
     /// Only this core serves clients, so no other needs its shard.
     is_only_one: bool,
     /// The steps of TLS handshakes that are left in this turn.
@@ -210,6 +212,7 @@ impl<'n> Dispatcher<'n> {
                 nodes.keep_hot_copies(config.hot_copy_ms, shard_bytes(process), process.hasher);
                 Box::new(nodes)
             }),
+            compression: compression::CompressionPacer::default(),
             applied: AppliedSettings::new(config),
             is_only_one: false,
             handshakes_left: 0,
@@ -690,7 +693,7 @@ impl<'n> Dispatcher<'n> {
         );
         self.counters().borrows_failed.add(1);
         if shards.iter().nth(1).is_some() {
-            self.process.snapshots.note_contention(self.now());
+            self.process.note_contention(self.now());
         }
         if shards.iter().any(|shard| tokens.is_blocked(shard)) {
             priority.leave(contender);

@@ -57,6 +57,7 @@ impl Dispatcher<'_> {
         self.close_cut(&mut tokens);
         let (shard, cuts) = (tokens.shard(self.own), &self.process.outgoing_cuts);
         self.has_unsent_writes = self.apply_cuts(shard);
+        self.compression.is_due |= shard.has_new_strings() && self.may_compress();
         let has_reports = self.worker.turn(shard, self.process, now);
         self.has_unsent_writes |= self
             .nodes

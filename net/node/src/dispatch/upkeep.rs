@@ -1,7 +1,7 @@
 //! A core's periodic work on its own shard: settings that have changed, expiry and statistics.
 
 use fulmar_cluster::ShardIndex;
-use fulmar_engine::Time;
+use fulmar_engine::{Eviction, Time};
 
 use super::Dispatcher;
 use crate::config::Config;
@@ -29,6 +29,7 @@ impl<'n> Dispatcher<'n> {
     pub(crate) fn tick(&mut self) {
         self.clock.synchronize();
         self.memory.tick();
+        self.compression.is_due = true;
         if let Some(nodes) = &self.nodes {
             let (counts, counters) = (nodes.forward_counts(), self.counters());
             counters.forwards_sent.set(counts.sent);
@@ -59,6 +60,14 @@ impl<'n> Dispatcher<'n> {
             if !self.process.snapshots.is_loading() {
                 let eviction = self.process.tuning.eviction();
                 tokens.shard(self.own).set_eviction(eviction);
+                *lock(&self.handle.comparison) = tokens
+                    .shard(self.own)
+                    .compare_policies(shard_bytes(self.process), self.now());
+                if eviction == Eviction::Auto {
+                    tokens
+                        .shard(self.own)
+                        .choose_eviction(&self.process.last_clear_comparison());
+                }
             }
             if let Some(replication) = tokens.shard(self.own).replication() {
                 self.counters()

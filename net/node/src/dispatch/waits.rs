@@ -38,10 +38,12 @@ pub(crate) enum Wake {
     Links,
     /// The core itself continues a snapshot.
     Snapshot,
+    /// The core itself looks for strings to compress.
+    Compression,
 }
 
 impl Wake {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Keys,
         Self::Memory,
         Self::Cluster,
@@ -49,13 +51,14 @@ impl Wake {
         Self::Tick,
         Self::Links,
         Self::Snapshot,
+        Self::Compression,
     ];
 
     /// After this time a list is woken anyway, since not every cause is signalled.
     fn retry_ms(self) -> u64 {
         match self {
             Self::Snapshot => 1,
-            Self::Memory => 2,
+            Self::Memory | Self::Compression => 2,
             Self::Cluster | Self::Links | Self::Keys => 5,
             // Each tick wakes these.
             Self::Acks | Self::Tick => 2 * TIMER_MS_MAX,

@@ -18,6 +18,11 @@ pub(crate) struct Lateness {
 }
 
 impl Lateness {
+    /// This node delays the messages itself, so none may come in time to renew the smallest difference.
+    pub(crate) fn note_held(&mut self, now: Time) {
+        self.began = now;
+    }
+
     /// The delay in milliseconds of a message that was sent at `sent_ms` by the sender's clock. 0 for the
     /// first message.
     pub(crate) fn of(&mut self, sent_ms: u64, now: Time) -> u64 {

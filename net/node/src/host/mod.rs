@@ -38,6 +38,11 @@ pub trait Host: Clocks + Files + SnapshotFiles + Addresses + Machine + Send + Sy
         2_048
     }
 
+    /// Whether a few hundred KiB of values count as short memory. A simulator then sees compression without evictions.
+    fn compresses_early(&self) -> bool {
+        false
+    }
+
     /// Runs a job that may block, away from the cores.
     ///
     /// # Errors

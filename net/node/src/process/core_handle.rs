@@ -35,6 +35,9 @@ pub(crate) struct CoreHandle {
     /// The last published statistics of its shard.
     shard_stats: Mutex<ShardStats>,
     pub(crate) findings: Mutex<Findings>,
+    pub(crate) comparison: Mutex<fulmar_engine::Comparison>,
+    /// Its shard is making room for a full sync.
+    pub(crate) holds_back_syncs: AtomicBool,
 }
 
 /// A value with cache lines of its own, because other cores use it.
@@ -61,6 +64,8 @@ impl CoreHandle {
             commands: CommandCounters::default(),
             shard_stats: Mutex::new(shard_stats),
             findings: Mutex::default(),
+            comparison: Mutex::default(),
+            holds_back_syncs: AtomicBool::new(false),
         }
     }
 

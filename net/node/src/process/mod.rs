@@ -3,17 +3,15 @@
 pub(crate) mod command_counters;
 pub(crate) mod core_handle;
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::HomeTable;
 use fulmar_commands::table::CommandId;
-use fulmar_engine::KeyHasher;
-use fulmar_shard::Databases;
-use fulmar_shard::{Budget, Shard, ShardStats};
+use fulmar_engine::{Comparison, KeyHasher};
+use fulmar_shard::{Budget, Databases, Learner, Shard, ShardStats};
 
 use self::core_handle::CoreHandle;
-
 use crate::client::pushes::Pushes;
 use crate::client::registry::Clients;
 use crate::cluster::operator_requests::AdminRequest;
@@ -23,6 +21,7 @@ use crate::config::tuning::Tuning;
 use crate::config::{Config, Dispatch, Io};
 use crate::cuts::{IncomingCuts, OutgoingCuts};
 use crate::host::Host;
+use crate::locks::lock;
 use crate::push::monitors::Monitors;
 use crate::push::pubsub::{KeyEvents, PubSub};
 use crate::push::tracking::Tracking;
@@ -47,6 +46,8 @@ pub(crate) struct Process {
     /// The control thread of a cluster's node. Its index follows those of the cores.
     pub(crate) control: CoreHandle,
     pub(crate) budget: Arc<Budget>,
+    pub(crate) learner: Arc<Learner>,
+    clear_comparison: Mutex<Comparison>,
     /// For each core, the memory of the client that it would disconnect first.
     pub(crate) sheddable_bytes: Box<[AtomicUsize]>,
     pub(crate) clients: Clients,
@@ -80,6 +81,8 @@ pub(crate) struct Process {
     /// The number of cores that serve clients. These are the first ones.
     serving: AtomicUsize,
     stopping: AtomicBool,
+    /// When a command last failed to take several shards at once.
+    contended_ms: AtomicU64,
     has_large_collections: AtomicBool,
     /// The number of cores that have no clients any more.
     drained: AtomicUsize,
@@ -104,10 +107,19 @@ pub(crate) struct Parts {
 }
 
 impl Process {
-    pub(crate) fn new(parts: Parts) -> Self {
+    pub(crate) fn new(mut parts: Parts) -> Self {
         let cores_count = parts.shards.len();
         let limit = usize::try_from(parts.config.memory_bytes_max).unwrap_or(usize::MAX);
         let budget = Budget::new(limit, cores_count, parts.config.eviction);
+        let learner = Learner::new(
+            &budget,
+            parts.config.compression_exempt.clone(),
+            parts.host.compresses_early(),
+        );
+        parts
+            .shards
+            .iter_mut()
+            .for_each(|shard| shard.learn_with(Arc::clone(&learner)));
         let pushes = Arc::new(Pushes::new(cores_count));
         let pubsub = Arc::new(PubSub::new(cores_count, parts.hasher, Arc::clone(&budget)));
         Self {
@@ -127,6 +139,8 @@ impl Process {
             outgoing_cuts: OutgoingCuts::new(cores_count, &budget),
             incoming_cuts: IncomingCuts::new(cores_count),
             budget,
+            learner,
+            clear_comparison: Mutex::default(),
             sheddable_bytes: (0..cores_count).map(|_| AtomicUsize::new(0)).collect(),
             clients: Clients::new(&parts.config),
             key_events: Arc::new(KeyEvents::new(&pubsub, &pushes, parts.cluster.as_ref())),
@@ -159,6 +173,7 @@ impl Process {
                 cores_count
             }),
             stopping: AtomicBool::new(false),
+            contended_ms: AtomicU64::new(0),
             has_large_collections: AtomicBool::new(false),
             drained: AtomicUsize::new(0),
             config: parts.config,
@@ -201,6 +216,22 @@ impl Process {
     pub(crate) fn set_eviction(&self, eviction: fulmar_engine::Eviction) {
         self.tuning.set_eviction(eviction);
         self.budget.set_eviction(eviction);
+    }
+
+    /// How LRU and S3-FIFO compare on all shards.
+    pub(crate) fn comparison(&self) -> Comparison {
+        let mut sum = Comparison::default();
+        self.cores
+            .iter()
+            .for_each(|core| sum.add(&lock(&core.comparison)));
+        sum
+    }
+
+    /// The last one that had a winner. All shards must choose alike, since the ages of their items are compared.
+    pub(crate) fn last_clear_comparison(&self) -> Comparison {
+        let (present, mut last) = (self.comparison(), lock(&self.clear_comparison));
+        *last = present.winner().map_or(*last, |_| present);
+        *last
     }
 
     /// Whether protected mode keeps clients of other machines out now.
@@ -308,6 +339,17 @@ impl Process {
             .chain([&self.control])
             .map(|core| counter(&core.counters).get())
             .sum()
+    }
+
+    /// Lets the cores pause their snapshots and compression, so that a command gets all its shards.
+    pub(crate) fn note_contention(&self, now: fulmar_shard::Now) {
+        if self.contended_ms.load(Ordering::Relaxed) < now.time.0 {
+            self.contended_ms.store(now.time.0, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn is_contended(&self, now: fulmar_shard::Now) -> bool {
+        now.time.0 <= self.contended_ms.load(Ordering::Relaxed) + 1
     }
 
     /// Whether a shard has ever had a collection that may take long to read.

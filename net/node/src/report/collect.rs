@@ -85,6 +85,12 @@ pub(crate) fn node_config(process: &Process) -> NodeConfig {
         tracked_keys_max: process.tracking.keys_max(),
         key_events: process.key_events.classes(),
         eviction: process.tuning.eviction(),
+        compression: if process.learner.is_on() {
+            "auto"
+        } else {
+            "off"
+        },
+        compression_exempt: process.config.compression_exempt.join(","),
         is_protected: process.tuning.is_protected.load(Ordering::Relaxed),
         clients_max: process.clients.count_max(),
         timeout_seconds: process.clients.timeout_seconds(),
@@ -132,6 +138,7 @@ pub(crate) fn node_stats(process: &Process) -> NodeStats {
         durations: durations
             .filter(|(_, durations)| durations.count() > 0)
             .collect(),
+        dictionaries_count: process.learner.dictionaries_count(),
         scripts_count: process.scripts.count(),
         errors: process.errors.all(),
         blocked_clients: process.clients.blocked_count(),

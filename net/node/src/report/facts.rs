@@ -97,6 +97,10 @@ pub(crate) struct NodeConfig {
     pub tracked_keys_max: u64,
     /// Which items are evicted.
     pub eviction: Eviction,
+    /// `auto` or `off`.
+    pub compression: &'static str,
+    /// The prefixes, with commas between them.
+    pub compression_exempt: String,
     /// Whether clients of other machines are refused while the default user has no password.
     pub is_protected: bool,
     /// The most clients at the same time.
@@ -114,6 +118,8 @@ pub(crate) struct NodeConfig {
 pub struct NodeStats {
     /// The scripts that it knows by their digests.
     pub scripts_count: usize,
+    /// The dictionaries of compressed strings.
+    pub dictionaries_count: usize,
     /// Commands executed.
     pub commands: crate::stats::commands::Counters,
     /// The times of those that were measured.

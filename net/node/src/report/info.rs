@@ -178,13 +178,38 @@ fn write_memory(report: &Report, out: &mut String) -> fmt::Result {
         out,
         "maxmemory_policy",
         maxmemory_policy(report.config.eviction),
-    )
+    )?;
+    field(
+        out,
+        "maxmemory_policy_in_use",
+        maxmemory_policy(report.stats.shards.eviction),
+    )?;
+    field(out, "compression", report.config.compression)?;
+    field(out, "compressed_keys", engine.compressed_items)?;
+    field(out, "compression_saved_bytes", engine.saved_bytes)?;
+    field(
+        out,
+        "compression_ratio",
+        format_args!(
+            "{:.2}",
+            1.0 + engine.saved_bytes as f64 / engine.value_bytes.max(1) as f64
+        ),
+    )?;
+    field(
+        out,
+        "compression_dictionaries",
+        report.stats.dictionaries_count,
+    )?;
+    field(out, "used_memory_compression", engine.compression_bytes)
 }
 
-/// The part of the engines' limit that is in use: pages with items, the index, and memory reserved for
+/// The part of the engines' limit that is in use: pages with items, the index, dictionaries, and memory reserved for
 /// others.
 pub(crate) fn used_bytes(engine: &Stats) -> u64 {
-    engine.pages_in_use * PAGE_BYTES as u64 + engine.index_bytes + engine.reserved_bytes
+    engine.pages_in_use * PAGE_BYTES as u64
+        + engine.index_bytes
+        + engine.compression_bytes
+        + engine.reserved_bytes
 }
 
 fn write_stats(report: &Report, out: &mut String) -> fmt::Result {
@@ -394,6 +419,7 @@ pub(crate) const fn maxmemory_policy(eviction: Eviction) -> &'static str {
     match eviction {
         Eviction::Lru => "allkeys-lru",
         Eviction::S3Fifo => "allkeys-s3-fifo",
+        Eviction::Auto => "allkeys-auto",
         Eviction::VolatileLru | Eviction::VolatileTtl | Eviction::Never => eviction.name(),
     }
 }

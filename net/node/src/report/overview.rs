@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use fulmar_commands::acl::User;
 use fulmar_commands::table::find;
+use fulmar_engine::{Comparison, Eviction};
 use fulmar_shard::survey::{
     CURVE_POINTS, Figure, HitCurve, Prefix, TYPES, curve_factor, keep_largest,
 };
@@ -16,6 +17,7 @@ use crate::stats::history::Point;
 
 /// The most keys or commands in a list.
 const LISTED_MAX: usize = 20;
+const COMPARED: [Eviction; 2] = [Eviction::Lru, Eviction::S3Fifo];
 /// With fewer sampled reads there is no curve.
 const CURVE_SAMPLES_MIN: f64 = 100.0;
 
@@ -23,7 +25,12 @@ const CURVE_SAMPLES_MIN: f64 = 100.0;
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Overview {
+    #[serde(skip)]
     pub(crate) prefixes: Vec<Prefix>,
+    /// The prefixes on their way: release 0.2 takes only so many figures.
+    #[serde(rename = "prefixes")]
+    first_figures: Vec<(Vec<u8>, [f64; Figure::Saved as usize])>,
+    later_figures: Vec<Vec<f64>>,
     curve: HitCurve,
     /// Bytes, key, database and type.
     biggest: Vec<(usize, Vec<u8>, u8, String)>,
@@ -36,6 +43,9 @@ pub(crate) struct Overview {
     limit_bytes: u64,
     keys_count: u64,
     nodes: Vec<NodeLine>,
+    saved_bytes: u64,
+    /// Of the nodes that have LRU, and of those that have S3-FIFO.
+    comparisons: [[f64; 3]; 2],
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -49,6 +59,28 @@ struct NodeLine {
 }
 
 impl Overview {
+    /// For another node.
+    pub(crate) fn encode(mut self) -> Vec<u8> {
+        for (glob, figures) in std::mem::take(&mut self.prefixes) {
+            let (&first, later) = figures.split_first_chunk().expect("there are more figures");
+            self.first_figures.push((glob, first));
+            self.later_figures.push(later.to_vec());
+        }
+        serde_json::to_vec(&self).expect("it has only numbers and texts")
+    }
+
+    pub(crate) fn decode(text: &[u8]) -> Option<Self> {
+        let mut overview: Self = serde_json::from_slice(text).ok()?;
+        let mut later = std::mem::take(&mut overview.later_figures).into_iter();
+        for (glob, first) in std::mem::take(&mut overview.first_figures) {
+            let mut figures = first.into_iter().chain(later.next().unwrap_or_default());
+            overview
+                .prefixes
+                .push((glob, std::array::from_fn(|_| figures.next().unwrap_or(0.0))));
+        }
+        Some(overview)
+    }
+
     /// The findings of this node's shards.
     pub(crate) fn of_keys(process: &Process) -> Self {
         let mut sum = Self::default();
@@ -77,6 +109,7 @@ impl Overview {
             .map(crate::process::core_handle::CoreHandle::shard_stats)
         {
             own.keys_count += stats.keys_count();
+            own.saved_bytes += stats.engine.saved_bytes;
             lag_ms = stats
                 .replication
                 .followers
@@ -102,6 +135,12 @@ impl Overview {
                 text(args[0]).to_uppercase(),
                 key,
             ));
+        }
+        if let Some(place) = COMPARED
+            .iter()
+            .position(|&one| one == process.tuning.eviction())
+        {
+            own.comparisons[place] = process.comparison().0;
         }
         let history = lock(&process.history);
         (own.history, own.latest) = (history.points.iter().copied().collect(), history.latest);
@@ -145,7 +184,26 @@ impl Overview {
         self.latest.add(&other.latest);
         self.limit_bytes = self.limit_bytes.saturating_add(other.limit_bytes);
         self.keys_count = self.keys_count.saturating_add(other.keys_count);
+        self.saved_bytes = self.saved_bytes.saturating_add(other.saved_bytes);
+        self.comparisons
+            .as_flattened_mut()
+            .iter_mut()
+            .zip(other.comparisons.as_flattened())
+            .for_each(|(sum, more)| *sum += more);
         self.nodes.append(&mut other.nodes);
+    }
+
+    /// The policy that would miss less than the present one, if any.
+    fn better_eviction(&self) -> Option<Value> {
+        COMPARED
+            .iter()
+            .zip(self.comparisons)
+            .find_map(|(&present, comparison)| {
+                let (better, share) = Comparison(comparison)
+                    .winner()
+                    .filter(|&(better, _)| better != present)?;
+                Some(json!({"policy": better.name(), "fewer_misses": rounded(share)}))
+            })
     }
 
     /// The hit ratio at each multiple of the memory; none before there are enough samples.
@@ -177,6 +235,7 @@ impl Overview {
                 json!({
                     "prefix": text(glob),
                     "bytes": whole(of(Figure::Bytes)),
+                    "saved_bytes": whole(of(Figure::Saved)),
                     "keys": whole(of(Figure::Keys)),
                     "types": types.map(|(&name, &count)| (name, whole(count))).collect::<Value>(),
                     "ttl_share": share(of(Figure::Expiring), Figure::Keys),
@@ -215,6 +274,8 @@ impl Overview {
             .map(|(reads, writes, key)| json!({"key": text(key), "reads": reads, "writes": writes}))
             .collect();
         all["slow"] = slow.collect();
+        all["saved_bytes"] = self.saved_bytes.into();
+        all["better_eviction"] = self.better_eviction().into();
         (all["limit_bytes"], all["keys"], all["nodes"]) = (
             self.limit_bytes.into(),
             self.keys_count.into(),

@@ -3,8 +3,7 @@
 use fulmar_cluster::Time;
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::CommandError;
-use fulmar_shard::Purpose;
-use fulmar_shard::{Input, ShardMask, Transit, ValueSink};
+use fulmar_shard::{Input, Purpose, ShardMask, Transit, ValueSink};
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Event};

@@ -24,6 +24,7 @@ pub(crate) type Ending = Result<(Occasion, u64, u64), &'static str>;
 /// A snapshot that is being written.
 pub(crate) struct Attempt {
     pub(crate) id: u64,
+    pub(crate) format: fulmar_shard::snapshot::Format,
     pub(crate) file: Box<dyn NewSnapshot>,
     pub(crate) began: Time,
     pub(crate) bytes_count: AtomicU64,

@@ -11,8 +11,8 @@ pub(crate) mod load;
 pub(crate) mod stats;
 pub(crate) mod watchdog;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -44,8 +44,7 @@ pub(crate) struct Snapshots {
     /// Some core may have work.
     pub(super) is_active: AtomicBool,
     pub(super) is_loading: AtomicBool,
-    /// When a command last failed to take several shards at once.
-    contended_ms: AtomicU64,
+
     pub(super) state: Mutex<State>,
 }
 
@@ -114,7 +113,7 @@ impl Snapshots {
             skips_expiring: found.skips_expiring,
             is_active: AtomicBool::new(load.is_some()),
             is_loading: AtomicBool::new(load.is_some()),
-            contended_ms: AtomicU64::new(0),
+
             state: Mutex::new(State {
                 load,
                 restored: None,
@@ -226,18 +225,6 @@ impl Snapshots {
     pub(crate) fn outcome(&self, number: u64) -> Option<Result<(), String>> {
         let state = lock(&self.state);
         (state.ended_count > number).then(|| state.failure.clone().map_or(Ok(()), Err))
-    }
-
-    /// Lets the cores pause their steps, so that a command gets all its shards.
-    #[inline]
-    pub(crate) fn note_contention(&self, now: Now) {
-        if self.is_active() {
-            self.contended_ms.store(now.time.0, Relaxed);
-        }
-    }
-
-    pub(super) fn is_contended(&self, now: Now) -> bool {
-        now.time.0 <= self.contended_ms.load(Relaxed) + 1
     }
 
     /// The other members stop at the same point of their logs. False if that was known.

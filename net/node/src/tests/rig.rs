@@ -192,6 +192,7 @@ fn config(shards: u16, is_member: bool) -> Config {
         return_after_ms: None,
         value_bytes_max: 1 << 20,
         eviction: Eviction::Lru,
+        compression_exempt: Vec::new(),
         prefix_separators: None,
         hot_key_rps: 0,
         hot_copy_ms: 0,

@@ -139,7 +139,7 @@ impl Replies {
     pub(super) fn are_final(&self) -> bool {
         self.segments
             .iter()
-            .all(|segment| segment.coding == Coding::None)
+            .all(|segment| segment.coding == Coding::None && !segment.body.is_compressed())
     }
 
     /// The memory that they take outside of the shards, without what they share.
@@ -379,7 +379,7 @@ impl ValueSink for RespSink<'_> {
     }
 
     fn bulk_leased(&mut self, leased: Leased, [before, behind]: [&[u8]; 2]) {
-        let body = Body::Leased(leased);
+        let body = Body::from(leased);
         self.encoder
             .bulk_begin(before.len() + body.len() + behind.len());
         self.encoder.bulk_part(before);

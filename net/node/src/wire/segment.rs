@@ -1,5 +1,6 @@
 //! A long value among replies, which is sent from where it lies: from a shard, or from a buffer that its receivers share.
 
+use std::cell::OnceCell;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ pub(crate) struct Segment {
 /// Where a long value lies while it is sent, in any protocol.
 #[derive(Debug)]
 pub(super) enum Body {
-    Leased(Leased),
+    /// With the bytes of a compressed value, for as long as they are being read.
+    Leased(Leased, OnceCell<Box<[u8]>>),
     Shared(Arc<Shared>, Range<usize>),
 }
 
@@ -67,16 +69,33 @@ impl Segment {
     /// Its lease, which must be given back.
     pub(crate) fn into_lease(self) -> Option<Leased> {
         match self.body {
-            Body::Leased(leased) => Some(leased),
+            Body::Leased(leased, _) => Some(leased),
             Body::Shared(..) => None,
         }
     }
 }
 
+impl From<Leased> for Body {
+    fn from(leased: Leased) -> Self {
+        Self::Leased(leased, OnceCell::new())
+    }
+}
+
 impl Body {
+    pub(super) fn is_compressed(&self) -> bool {
+        matches!(self, Self::Leased(leased, _) if leased.lease.is_compressed())
+    }
+
+    /// Frees what was decompressed. A reply may have more such values than would fit into memory.
+    pub(super) fn end_reading(&mut self) {
+        if let Self::Leased(_, plain) = self {
+            plain.take();
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Leased(leased) => leased.lease.value_bytes(),
+            Self::Leased(leased, _) => leased.lease.value_bytes(),
             Self::Shared(_, range) => range.len(),
         }
     }
@@ -88,19 +107,27 @@ impl Body {
             self.len(),
         );
         match self {
-            Self::Leased(leased) => leased.lease.narrow(0..len - 1),
+            Self::Leased(leased, _) => leased.lease.narrow(0..len - 1),
             Self::Shared(_, range) => range.end -= 1,
         }
+        self.end_reading();
         last.expect("it is long")
     }
 
     /// Its bytes, piece by piece, from the piece with this index on.
     pub(super) fn parts_from(&self, first: usize) -> impl Iterator<Item = &[u8]> + Clone {
         (first..).map_while(|index| match self {
-            Self::Leased(leased) => leased.lease.parts().get(index).map(|span| {
-                // SAFETY: the engine neither changes nor frees these bytes while the lease is held.
-                unsafe { std::slice::from_raw_parts(span.as_ptr(), span.len()) }
-            }),
+            Self::Leased(Leased { lease, .. }, plain) => {
+                let mut parts = lease.parts().iter().skip(index).map(|span| {
+                    // SAFETY: the engine neither changes nor frees these bytes while the lease is held.
+                    unsafe { std::slice::from_raw_parts(span.as_ptr(), span.len()) }
+                });
+                match lease.is_compressed() {
+                    true => (index == 0)
+                        .then(|| &**plain.get_or_init(|| lease.decompress(parts).into())),
+                    false => parts.next(),
+                }
+            }
             Self::Shared(shared, range) => (index == 0).then(|| &shared.bytes[range.clone()]),
         })
     }

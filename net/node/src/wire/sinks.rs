@@ -51,7 +51,8 @@ impl Replies {
 }
 
 impl<E> Sink<'_, E> {
-    fn add(&mut self, segment: Segment) {
+    fn add(&mut self, mut segment: Segment) {
+        segment.body.end_reading();
         *self.values_bytes += segment.body.len();
         self.segments.push(segment);
     }
@@ -84,7 +85,7 @@ impl ValueSink for Sink<'_, http::Encoder<'_>> {
     }
 
     fn bulk_leased(&mut self, leased: Leased, _: [&[u8]; 2]) {
-        self.bulk_from(Body::Leased(leased));
+        self.bulk_from(leased.into());
     }
 }
 
@@ -126,7 +127,7 @@ impl ValueSink for Sink<'_, memcached::Encoder<'_>> {
     }
 
     fn bulk_leased(&mut self, leased: Leased, around: [&[u8]; 2]) {
-        self.bulk_around(Body::Leased(leased), around);
+        self.bulk_around(leased.into(), around);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Sends long replies that can't go out as they lie, because they are escaped, framed or encrypted. Only one window of
+//! Sends long replies that can't go out as they lie, because they are compressed, escaped, framed or encrypted. Only one window of
 //! them is copied at a time.
 
 use fulmar_protocol::node::{Encoder, PART_BYTES_MAX};
@@ -73,6 +73,7 @@ impl Windows {
             self.in_segment += count;
             self.bytes_left -= count;
             if self.in_segment == segment.body.len() {
+                self.replies.segments[self.segment].body.end_reading();
                 (self.segment, self.part, self.in_part, self.in_segment) =
                     (self.segment + 1, 0, 0, 0);
             }

@@ -125,7 +125,7 @@ impl Server {
         let fresh = NodeId(getrandom::u64().map_err(StartError::Random)?);
         config.clients_max = reserve_clients(&config, &System::default(), config.clients_max);
         let threads = Threads::start(config.io, &cpus_of_threads(&config))?;
-        let system = Arc::new(System::new(threads.io == Io::Uring));
+        let system = Arc::new(System::new(threads.io == Io::Uring, config.cpus.clone()));
         let mut listeners = Listeners::new(&config)?;
         let ports = listeners.add_for_clients(&config)?;
         let unix_sockets = listeners.add_unix_sockets(&config)?;

@@ -86,6 +86,7 @@ pub(crate) fn config(secret: &[u8], join: Vec<SocketAddr>, directory: &Path) -> 
         value_bytes_max: 4 << 20,
         client_buffer_bytes_max: 16 << 20,
         return_after_ms: None,
+        compression_exempt: Vec::new(),
         prefix_separators: Some(":".to_owned()),
         hot_key_rps: 1_000,
         hot_copy_ms: 250,

@@ -1,6 +1,6 @@
 //! Changes to a part of a value, or to its deadline. Copies of a long value are sent only what changed.
 
-use fulmar_engine::{Cache, Expiry, ItemValue, Key, Time};
+use fulmar_engine::{Cache, Expiry, Key, Time};
 use fulmar_protocol::CommandError;
 
 use super::effect::{ChangesEncoder, WRITE_HEADER_BYTES};
@@ -18,6 +18,8 @@ pub struct Edit<'a> {
     /// Set if the changes are logged as an effect.
     changes: Option<ChangesEncoder<'a>>,
     has_changed: bool,
+    /// The bytes of a compressed value, which would otherwise be decompressed for each read. A write makes it plain.
+    decompressed: Option<Vec<u8>>,
 }
 
 /// The most that an edit writes.
@@ -39,9 +41,32 @@ impl Extent {
 }
 
 impl Edit<'_> {
-    /// The value, as it is by now.
-    pub fn string(&self) -> Option<ItemValue<'_>> {
-        Some(self.cache.peek(self.key, self.time)?.value())
+    /// Copies the value's bytes from `offset` on, as far as it has some; false if it is missing.
+    #[inline]
+    pub fn read(&mut self, offset: usize, out: &mut [u8]) -> bool {
+        let Some(value) = self
+            .cache
+            .peek(self.key, self.time)
+            .map(|item| item.value())
+        else {
+            return false;
+        };
+        let (end, copy) = (offset + out.len(), |(from, to): (&u8, &mut u8)| *to = *from);
+        match value.saved_bytes() {
+            0 => value
+                .parts_in(offset..end)
+                .flatten()
+                .zip(out)
+                .for_each(copy),
+            _ => self
+                .decompressed
+                .get_or_insert_with(|| value.to_vec())
+                .iter()
+                .skip(offset)
+                .zip(out)
+                .for_each(copy),
+        }
+        true
     }
 
     /// Overwrites a part of the value; returns the new length.
@@ -124,6 +149,7 @@ impl Shard {
             time: now.time,
             changes: is_effect.then_some(ChangesEncoder(&mut changes)),
             has_changed: false,
+            decompressed: None,
         };
         let result = act(&mut edit);
         if edit.has_changed {

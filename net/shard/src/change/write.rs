@@ -297,6 +297,7 @@ impl Shard {
         }
         if self.cache.is_empty() {
             self.survey.reset(true);
+            self.forget_dictionaries();
         }
         self.budget.iter().for_each(|budget| budget.note_unused());
         self.emit(|| Change::Flush(database), now);
@@ -314,7 +315,7 @@ impl Shard {
         }
         self.depose_locks(topology, now);
         self.drop_labels(topology);
-        let was_sole_primary = self.is_whole() && !self.has_other_primary();
+        let was_sole_primary = self.replication().is_some_and(|one| one.is_sole_primary());
         let roles: Vec<Role> = Range::all().map(|range| role(self, range)).collect();
         self.replicate(now, |replication, store| {
             replication.handle_topology(topology, store);

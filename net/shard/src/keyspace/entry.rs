@@ -31,7 +31,7 @@ pub struct Entry<'s, 'k> {
 }
 
 /// A value of any type.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub enum Value<'a> {
     /// A string.
     String(ItemValue<'a>),
@@ -290,11 +290,14 @@ impl<'s, 'k> Entry<'s, 'k> {
         let Some(item) = self.shard.cache.get(&self.key, self.now.time) else {
             return Ok(self.end_read(false));
         };
-        let value = string_of(&item)?;
-        let range = range(value.len());
-        match value.as_slice() {
-            Some(bytes) if range.len() < SHORT_VALUE_BYTES => reply.bulk(&bytes[range]),
-            _ => self.reply_around(range, [&[], &[]], reply)?,
+        match item.plain_slice() {
+            Some(bytes) if bytes.len() < SHORT_VALUE_BYTES => {
+                reply.bulk(&bytes[range(bytes.len())]);
+            }
+            _ => {
+                let range = range(string_of(&item)?.len());
+                self.reply_around(range, [&[], &[]], reply)?;
+            }
         }
         Ok(self.end_read(true))
     }
@@ -328,12 +331,12 @@ impl<'s, 'k> Entry<'s, 'k> {
         };
         let (value, [before, behind]) = (self.peek_any().expect("the key is live"), around);
         let bytes_count = before.len() + range.len() + behind.len();
-        reply.bulk_parts(
-            bytes_count,
-            &mut once(before)
-                .chain(value.parts_in(range))
-                .chain(once(behind)),
-        );
+        value.with_parts(|parts| {
+            reply.bulk_parts(
+                bytes_count,
+                &mut once(before).chain(parts.within(range)).chain(once(behind)),
+            );
+        });
         Ok(())
     }
 

@@ -255,14 +255,20 @@ impl<'s> Keyspace<'s> {
             None => {
                 let mut source = self.entry(from);
                 let _charge = source.reserve_copies(1)?;
-                let value = source.peek_string()?.expect("the key is live").to_vec();
+                let value = source.peek_string()?.expect("the key is live");
+                // A compressed value frees less than it takes again.
+                let writes = if value.saved_bytes() > 0 {
+                    Writes::Storing(value.len())
+                } else {
+                    Writes::Moving(2 * value.len())
+                };
+                let value = value.to_vec();
                 let budget = self
                     .shards
                     .budget()
                     .filter(|budget| left.is_some() && budget.has_reserve())
                     .cloned();
-                let _claim = budget
-                    .and_then(|budget| budget.claim(Writes::Moving(2 * value.len()), self.shards));
+                let _claim = budget.and_then(|budget| budget.claim(writes, self.shards));
                 (self.entry_in(database, to)).store_item(
                     Content::Bytes(&value),
                     (expiry, attributes),

@@ -95,7 +95,8 @@ impl KeyList {
 
     /// The memory that it takes.
     pub fn heap_bytes(&self) -> usize {
-        self.bytes.capacity() + self.ends.capacity() * size_of::<usize>()
+        // The unused part of a long list was never touched.
+        self.bytes.len() + size_of_val(&*self.ends)
     }
 }
 

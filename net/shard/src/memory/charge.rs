@@ -21,17 +21,20 @@ pub enum Account {
     Replication,
     /// Blocks on their way to or from the disk, and what is set aside for them.
     Snapshots,
+    /// The values from which dictionaries are being learnt.
+    Samples,
 }
 
 impl Account {
     /// All accounts, with their names in metrics.
-    pub const ALL: [(Self, &str); 6] = [
+    pub const ALL: [(Self, &str); 7] = [
         (Self::Connections, "connections"),
         (Self::Commands, "commands"),
         (Self::Messages, "messages"),
         (Self::Scripts, "scripts"),
         (Self::Replication, "replication"),
         (Self::Snapshots, "snapshots"),
+        (Self::Samples, "samples"),
     ];
 }
 

@@ -160,7 +160,8 @@ impl ShardStore<'_> {
                     self.time,
                 )
             },
-            parts: &mut value.parts(),
+            // Many visitors want only the head, so nothing is decompressed for them.
+            parts: &mut std::iter::once(&value).flat_map(|value| value.parts()),
             elements: source.as_ref().map(|source| source as &dyn Elements),
         });
     }

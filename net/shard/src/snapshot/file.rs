@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut};
 use super::summary::Summary;
 
 const MAGIC: [u8; 8] = *b"FULMARSN";
-const VERSION: u32 = 1;
+
 const HEADER_BYTES: u64 = 20;
 const FOOTER_BYTES: u64 = 8;
 pub(super) const BLOCK_HEADER_BYTES: usize = 10;
@@ -24,6 +24,15 @@ const SUMMARY_STREAM: u16 = u16::MAX;
 const SUMMARY_BYTES_MAX: u64 = 128 << 20;
 /// The most blocks of other streams that one call passes.
 const SKIPPED_MAX: usize = 256;
+
+/// The versions of the format. A file has the oldest that will do, so that a server can go back to an earlier release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Release 0.2.
+    Plain = 1,
+    /// With dictionaries and compressed strings.
+    Compressed,
+}
 
 /// A file that is read.
 pub trait ReadAt: Send + Sync {
@@ -54,7 +63,7 @@ impl ReadAt for Vec<u8> {
 pub enum Damage {
     #[error("it is not a snapshot of Fulmar")]
     Foreign,
-    #[error("it has format version {0}, and this release reads up to {VERSION}")]
+    #[error("it has format version {0}, and this release reads up to {newest}", newest = Format::Compressed as u32)]
     Newer(u32),
     #[error("its end is missing or damaged")]
     Truncated,
@@ -65,8 +74,13 @@ pub enum Damage {
 }
 
 /// The first bytes of a file.
-pub fn encode_header(id: u64) -> Vec<u8> {
-    [&MAGIC[..], &VERSION.to_le_bytes(), &id.to_le_bytes()].concat()
+pub fn encode_header(id: u64, format: Format) -> Vec<u8> {
+    [
+        &MAGIC[..],
+        &(format as u32).to_le_bytes(),
+        &id.to_le_bytes(),
+    ]
+    .concat()
 }
 
 /// The id and the version of a file, which all versions have in the same place.
@@ -175,9 +189,10 @@ impl Contents {
     /// See [`Damage`].
     pub fn open(file: Box<dyn ReadAt>) -> Result<Self, Damage> {
         let (id, version) = read_id(&*file)?;
-        if version != VERSION {
-            return Err(Damage::Newer(version));
-        }
+        let format = [Format::Plain, Format::Compressed]
+            .into_iter()
+            .find(|&one| one as u32 == version)
+            .ok_or(Damage::Newer(version))?;
         let (footer_at, mut footer) = (file.bytes_count() - FOOTER_BYTES, [0; 8]);
         file.read_at(footer_at, &mut footer)?;
         let read = || {
@@ -188,7 +203,7 @@ impl Contents {
             read_payload(&*file, end, len, &mut payload).ok()?;
             let sum = BlockId::of_summary(id).checksum(&payload);
             ((stream, checksum) == (SUMMARY_STREAM, sum)).then_some(())?;
-            Some((end, Summary::decode(&payload)?))
+            Some((end, Summary::decode(&payload, format)?))
         };
         let (end, summary) = read().ok_or(Damage::Truncated)?;
         Ok(Self {

@@ -90,7 +90,12 @@ impl Shard {
             ),
         };
         fit.dropped_count += u64::from(
-            skips && lacks_room && matches!(record.kind, Kind::String | Kind::Collection),
+            skips
+                && lacks_room
+                && matches!(
+                    record.kind,
+                    Kind::String | Kind::Compressed | Kind::Collection
+                ),
         );
         skips
     }

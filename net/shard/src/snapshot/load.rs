@@ -1,14 +1,15 @@
 //! Applies the records of streams to shards, which need not be those that wrote them.
 
-use fulmar_cluster::{Range, RangeSet, ShardIndex};
-use fulmar_engine::{Cache, Database, Expiry, Freshness, Key, Time};
+use std::sync::Arc;
 
-use super::record::{Kind, Record};
+use fulmar_cluster::{Range, RangeSet, ShardIndex};
+use fulmar_engine::{Cache, Database, Dictionary, Expiry, Freshness, Key, Time};
+
+use super::record::{Kind, Record, compressed};
 use super::summary::{Stream, Summary};
-use crate::Labels;
 use crate::change::effect::apply_effect;
 use crate::transfer::{Assembler, ItemRecord};
-use crate::{DelayedFlush, Now, PREFETCH_KEYS_MAX, Placement, Shard};
+use crate::{DelayedFlush, Labels, Now, PREFETCH_KEYS_MAX, Placement, Shard};
 
 /// A record with its shard, and its key there.
 pub struct Placed<'a> {
@@ -16,6 +17,8 @@ pub struct Placed<'a> {
     pub shard: ShardIndex,
     key: Key<'a>,
     pub(super) record: Record<'a>,
+    /// Those of its stream.
+    dictionaries: &'a [Arc<Dictionary>],
 }
 
 impl Placed<'_> {
@@ -32,7 +35,7 @@ impl Placed<'_> {
     /// How it changes the number of items.
     pub fn items_count(&self) -> i64 {
         match self.record.kind {
-            Kind::String | Kind::Collection => 1,
+            Kind::String | Kind::Compressed | Kind::Collection => 1,
             Kind::Delete => -1,
             Kind::StringPart | Kind::CollectionPart | Kind::Edit => 0,
         }
@@ -66,7 +69,7 @@ pub struct Loaded {
 impl Stream {
     /// The records of a block that still count; `None` if they can't be read.
     pub fn place<'a>(
-        &self,
+        &'a self,
         mut block: &'a [u8],
         placement: &Placement<'_>,
     ) -> Option<Vec<Placed<'a>>> {
@@ -85,7 +88,12 @@ impl Stream {
             }
             let (shard, key) = placement.place_inline(record.key);
             let key = key.in_database(database);
-            all.push(Placed { shard, key, record });
+            all.push(Placed {
+                shard,
+                key,
+                record,
+                dictionaries: &self.dictionaries,
+            });
         }
         Some(all)
     }
@@ -157,12 +165,24 @@ impl Shard {
             .collect();
         for some in own.chunks(PREFETCH_KEYS_MAX) {
             self.cache.prefetch(some.iter().map(|placed| &placed.key));
-            for Placed { key, record, .. } in some {
+            for Placed {
+                key,
+                record,
+                dictionaries,
+                ..
+            } in some
+            {
                 if self.skips(key, record) {
                     continue;
                 }
                 let has_deadline = self.has_deadline(key, record, now);
-                if !self.load_one((key, has_deadline), record, now) {
+                let is_loaded = match record.kind {
+                    Kind::Compressed => self
+                        .load_compressed(key, record, dictionaries, now)
+                        .is_some(),
+                    _ => self.load_one((key, has_deadline), record, now),
+                };
+                if !is_loaded {
                     self.note_misfit(has_deadline, None);
                     self.cache.delete(key, now.time);
                     self.fit.dropped_count += 1;
@@ -182,6 +202,29 @@ impl Shard {
         }
         (self.staged.iter()).any(|one| one.has_deadline && is_name_of(&one.key, key))
             || (self.cache.peek(key, now.time)).is_some_and(|item| item.deadline().is_some())
+    }
+
+    /// `None` if it is invalid, or did not fit.
+    fn load_compressed(
+        &mut self,
+        key: &Key<'_>,
+        record: &Record<'_>,
+        dictionaries: &[Arc<Dictionary>],
+        now: Now,
+    ) -> Option<()> {
+        let string = compressed(record.body, dictionaries)?;
+        let plain = string.dictionary.decompress(&string.block, string.len)?;
+        item_of(record, now)
+            .store_string(key, &[&plain], &mut self.cache, now.time)
+            .then_some(())?;
+        if !self
+            .compression
+            .as_ref()
+            .is_some_and(|own| own.learner.is_exempt(key.bytes()))
+        {
+            self.cache.adopt_compressed(key, &string);
+        }
+        Some(())
     }
 
     /// False if the key's value did not fit.
@@ -268,6 +311,9 @@ impl Shard {
             false => {}
         }
         self.cache.reset_stats();
+        self.compression
+            .iter()
+            .for_each(|own| own.learner.add(self.cache.dictionaries()));
         Loaded {
             items_count: self.cache.len() as u64,
             dropped_count: fit.dropped_count,

@@ -14,7 +14,7 @@ mod record;
 mod save;
 mod summary;
 
-pub use self::file::{Blocks, Contents, Damage, ReadAt, encode_header, read_id};
+pub use self::file::{Blocks, Contents, Damage, Format, ReadAt, encode_header, read_id};
 pub(crate) use self::fit::Fit;
 pub use self::fit::Pass;
 pub(crate) use self::load::Staged;

@@ -4,7 +4,9 @@
 //! kind and flags u8 | label | key text | [deadline] | [attributes] | body text
 //! ```
 
-use fulmar_engine::KEY_BYTES_MAX;
+use std::sync::Arc;
+
+use fulmar_engine::{Compressed, Dictionary, Effort, KEY_BYTES_MAX};
 
 use crate::transfer::attributes::{Encoded, PRESENT};
 
@@ -26,6 +28,8 @@ pub(super) enum Kind {
     Edit,
     /// What was written of the key no longer holds.
     Delete,
+    /// A whole string, as [`put_compressed`] writes it.
+    Compressed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +80,7 @@ impl<'a> Record<'a> {
             4 => Kind::CollectionPart,
             5 => Kind::Edit,
             6 => Kind::Delete,
+            7 => Kind::Compressed,
             _ => return None,
         };
         let (label, key) = (number(input)?, text(input)?);
@@ -91,6 +96,43 @@ impl<'a> Record<'a> {
             ..record
         })
     }
+}
+
+/// Appends the body of a compressed string, and its dictionary to those of the stream if it is new.
+pub(super) fn put_compressed(
+    string: &Compressed<'_>,
+    dictionaries: &mut Vec<Arc<Dictionary>>,
+    out: &mut Vec<u8>,
+) {
+    put_number(
+        2 * place_among(dictionaries, string.dictionary) + string.effort as u64,
+        out,
+    );
+    put_number(string.len as u64, out);
+    out.extend_from_slice(&string.block);
+}
+
+pub(super) fn compressed<'a>(
+    mut body: &'a [u8],
+    dictionaries: &'a [Arc<Dictionary>],
+) -> Option<Compressed<'a>> {
+    let [first, len] = [(); 2].map(|()| usize::try_from(number(&mut body)?).ok());
+    Some(Compressed {
+        dictionary: dictionaries.get(first? / 2)?,
+        effort: [Effort::Fast, Effort::Thorough][first? % 2],
+        len: len?,
+        block: body.into(),
+    })
+}
+
+/// Adds the dictionary if it is missing.
+pub(super) fn place_among(all: &mut Vec<Arc<Dictionary>>, dictionary: &Arc<Dictionary>) -> u64 {
+    all.iter()
+        .position(|one| Arc::ptr_eq(one, dictionary))
+        .unwrap_or_else(|| {
+            all.push(Arc::clone(dictionary));
+            all.len() - 1
+        }) as u64
 }
 
 #[inline]

@@ -4,12 +4,14 @@
 //! value goes in parts, and is not written again for a small change: its effects are appended.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use fulmar_engine::limits::PAGE_BYTES;
-use fulmar_engine::{Cache, Database, Item, Key, Time};
+use fulmar_engine::{Cache, Database, Dictionary, Item, Key, Time};
 
+use super::Format;
 use super::file::{BLOCK_HEADER_BYTES, BlockId};
-use super::record::{Kind, Label, Record};
+use super::record::{Kind, Label, Record, put_compressed};
 use super::summary::{FLUSH_KEYS, FLUSH_LABEL, Stream};
 use crate::change::Consumer;
 use crate::change::effect::{changes_attributes, changes_deadline};
@@ -42,6 +44,8 @@ pub struct TooManyWrites;
 
 /// A stream that is being written.
 pub(crate) struct Saver {
+    format: Format,
+    dictionaries: Vec<Arc<Dictionary>>,
     next_block: BlockId,
     /// Room for its header, then records.
     block: Vec<u8>,
@@ -59,6 +63,11 @@ pub(crate) struct Saver {
 }
 
 impl Saver {
+    /// Then nothing should be compressed meanwhile, or the file would not fit where it came from.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.format == Format::Plain
+    }
+
     fn label(&self, database: Database) -> Label {
         self.labels[usize::from(database.0)]
     }
@@ -81,12 +90,21 @@ impl Saver {
 
     /// Writes the next piece of an item's value. If more is left, that becomes `partial`.
     fn write_piece(&mut self, label: Label, item: &Item<'_>, mut cursor: ValueCursor, now: Now) {
-        let (body, has_more) = cursor.next_piece(item, STEP_BYTES, &mut self.body);
-        let kind = match (item.string(), has_more) {
-            (Some(_), false) => Kind::String,
-            (Some(_), true) => Kind::StringPart,
-            (None, false) => Kind::Collection,
-            (None, true) => Kind::CollectionPart,
+        let compressed = item.value().compressed().filter(|_| !self.is_plain());
+        let (body, has_more) = match &compressed {
+            Some(string) => {
+                self.body.clear();
+                put_compressed(string, &mut self.dictionaries, &mut self.body);
+                (&self.body[..], false)
+            }
+            None => cursor.next_piece(item, STEP_BYTES, &mut self.body),
+        };
+        let kind = match (item.is_string(), has_more) {
+            _ if compressed.is_some() => Kind::Compressed,
+            (true, false) => Kind::String,
+            (true, true) => Kind::StringPart,
+            (false, false) => Kind::Collection,
+            (false, true) => Kind::CollectionPart,
         };
         let item_record = ItemRecord::of(item);
         let encoded = item_record.encode_attributes(now.time);
@@ -232,9 +250,11 @@ fn unix_ms_of(deadline: Time, now: Now) -> u64 {
 
 impl Shard {
     /// Begins its stream in the file with this id.
-    pub fn begin_saving(&mut self, file: u64) {
+    pub fn begin_saving(&mut self, file: u64, format: Format) {
         let count = Label::from(self.cache.databases_count());
         let mut saver = Box::new(Saver {
+            format,
+            dictionaries: Vec::new(),
             next_block: BlockId {
                 file,
                 stream: self.index().0,
@@ -302,6 +322,7 @@ impl Shard {
         let labelled = saver.labels.iter().zip((0..).map(Database));
         let mut stream = Stream {
             blocks_count: saver.next_block.number,
+            dictionaries: saver.dictionaries.clone(),
             databases: { labelled }
                 .map(|(&label, database)| (label, cache.database_len(database) as u64))
                 .collect(),

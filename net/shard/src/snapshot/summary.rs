@@ -1,11 +1,14 @@
 //! What is known only at the end of a snapshot, and needed before its first record is loaded.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use fulmar_cluster::replication::SavedCopy;
 use fulmar_cluster::{NodeId, RANGES_COUNT};
+use fulmar_engine::Dictionary;
 
-use super::record::{Label, number, put_number, put_text, text};
+use super::Format;
+use super::record::{Label, number, place_among, put_number, put_text, text};
 use crate::SHARDS_COUNT_MAX;
 
 /// The times of a `flush_all` are stored as later deadlines with this label, which no database has.
@@ -27,6 +30,8 @@ pub enum Occasion {
 /// The last block of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
+    /// That of its file.
+    pub format: Format,
     /// The moment whose state it has.
     pub unix_ms: u64,
     /// When that was.
@@ -51,6 +56,8 @@ pub struct Stream {
     pub(super) deadlines: BTreeMap<Label, BTreeMap<Vec<u8>, u64>>,
     /// How far its copies of ranges were.
     pub(super) copies: Vec<u8>,
+    /// Its records name these by their places.
+    pub(super) dictionaries: Vec<Arc<Dictionary>>,
 }
 
 impl Stream {
@@ -100,14 +107,21 @@ impl Summary {
         }
         self.seeds.iter().for_each(|&seed| put_number(seed, out));
         put_text(&self.libraries, out);
-        self.streams.iter().for_each(|stream| stream.encode(out));
+        let mut written = Vec::new();
+        for stream in &self.streams {
+            stream.encode(out);
+            if self.format == Format::Compressed {
+                stream.encode_dictionaries(&mut written, out);
+            }
+        }
     }
 
-    pub(super) fn decode(mut input: &[u8]) -> Option<Self> {
+    pub(super) fn decode(mut input: &[u8], format: Format) -> Option<Self> {
         let input = &mut input;
         let [unix_ms, occasion, has_node, node, a, b, c, d] = [(); 8].map(|()| number(input));
         let occasions = [Occasion::Running, Occasion::Stop, Occasion::ClusterStop];
         let mut summary = Self {
+            format,
             unix_ms: unix_ms?,
             occasion: *occasions.get(usize::try_from(occasion?).ok()?)?,
             seeds: [a?, b?, c?, d?],
@@ -115,8 +129,13 @@ impl Summary {
             libraries: text(input)?.to_vec(),
             streams: Vec::new(),
         };
+        let mut read = Vec::new();
         while !input.is_empty() && summary.streams.len() < SHARDS_COUNT_MAX {
-            summary.streams.push(Stream::decode(input)?);
+            let mut stream = Stream::decode(input)?;
+            if format == Format::Compressed {
+                stream.decode_dictionaries(&mut read, input)?;
+            }
+            summary.streams.push(stream);
         }
         (input.is_empty() && !summary.streams.is_empty()).then_some(summary)
     }
@@ -156,5 +175,32 @@ impl Stream {
         }
         stream.copies = text(input)?.to_vec();
         Some(stream)
+    }
+
+    /// Each is its number in the file, followed by its bytes the first time.
+    fn encode_dictionaries(&self, written: &mut Vec<Arc<Dictionary>>, out: &mut Vec<u8>) {
+        put_number(self.dictionaries.len() as u64, out);
+        for dictionary in &self.dictionaries {
+            let count = written.len();
+            put_number(place_among(written, dictionary), out);
+            if written.len() > count {
+                put_text(dictionary.bytes(), out);
+            }
+        }
+    }
+
+    fn decode_dictionaries(
+        &mut self,
+        read: &mut Vec<Arc<Dictionary>>,
+        input: &mut &[u8],
+    ) -> Option<()> {
+        for _ in 0..number(input)? {
+            let place = usize::try_from(number(input)?).ok()?;
+            if place == read.len() {
+                read.push(Arc::new(Dictionary::new(text(input)?)?));
+            }
+            self.dictionaries.push(Arc::clone(read.get(place)?));
+        }
+        Some(())
     }
 }

@@ -246,6 +246,7 @@ fn count(figures: &mut super::Figures, item: &Item<'_>, bytes: usize, weight: f6
         .iter()
         .position(|&name| name == Value::of(item).type_name());
     figures[Figure::Keys as usize] += weight;
+    figures[Figure::Saved as usize] += weight * item.value().saved_bytes() as f64;
     figures[Figure::Bytes as usize] += weight * bytes as f64;
     figures[Figure::Expiring as usize] += item.deadline().map_or(0.0, |_| weight);
     figures[Figure::Types as usize + type_index.expect("all types are listed")] += weight;

@@ -88,7 +88,7 @@ impl Curve {
     }
 
     pub(super) fn note(&mut self, touch: Touch, key: &Key<'_>, cache: &Cache, now: Time) {
-        let hash = key.hash() ^ u64::from(key.database().0) << 48;
+        let hash = key.id();
         let old = self.remove(hash).filter(|(slot, _)| slot.deadline > now);
         if touch != Touch::Write {
             let needed = old.map(|(_, bytes)| bytes as f64 * self.scale());
@@ -128,12 +128,24 @@ impl Curve {
             self.slots[place],
             self.total_bytes - self.bytes_before(place),
         );
-        (self.slots[place].bytes, self.total_bytes) = (0, self.total_bytes - slot.bytes);
-        let mut at = place;
-        while let Some(sum) = self.sums.get_mut(at) {
-            (*sum, at) = (*sum - slot.bytes, at | (at + 1));
-        }
+        self.set_bytes(place, 0);
         Some((slot, since_bytes))
+    }
+
+    pub(super) fn resize(&mut self, key: &Key<'_>, bytes: usize) {
+        if let Some(&place) = self.places.find(spread(key.id()), |&place| {
+            self.slots[usize::from(place)].hash == key.id()
+        }) {
+            self.set_bytes(place.into(), bytes as u64 + INDEX_BYTES);
+        }
+    }
+
+    fn set_bytes(&mut self, mut place: usize, bytes: u64) {
+        let old = std::mem::replace(&mut self.slots[place].bytes, bytes);
+        self.total_bytes = self.total_bytes - old + bytes;
+        while let Some(sum) = self.sums.get_mut(place) {
+            (*sum, place) = (*sum - old + bytes, place | (place + 1));
+        }
     }
 
     fn bytes_before(&self, mut place: usize) -> u64 {

@@ -4,7 +4,8 @@
 //! accesses, by a countdown --+
 //! evicted keys --------------+--> patterns --+
 //! census: samples of items --+               +--> findings, once a second
-//! accesses, by their hash ------> curve -----+
+//! accesses, by their hash -+----> curve -----+
+//!                          +----> shadows ------> which policy is better
 //! ```
 
 mod census;
@@ -14,7 +15,7 @@ mod patterns;
 mod tests;
 
 use fulmar_cluster::replication::Role;
-use fulmar_engine::{Cache, Database, Key, Time};
+use fulmar_engine::{Cache, Comparison, Database, Key, Shadows, Time};
 
 use self::census::Census;
 use self::curve::Curve;
@@ -62,8 +63,10 @@ pub struct Findings {
 pub(crate) struct Survey {
     /// Accesses until the next sample.
     countdown: u32,
-    /// The curve follows the keys whose hashes end below this.
+    /// The curve or the shadows follow the keys whose hashes end below this.
     threshold: u32,
+    shadows: Box<Shadows>,
+    fitted_at: Option<Time>,
     state: Option<Box<State>>,
 }
 
@@ -79,13 +82,20 @@ struct State {
     stepped_at: Option<Time>,
 }
 
-impl Survey {
-    pub(crate) const OFF: Self = Self {
-        countdown: u32::MAX,
-        threshold: 0,
-        state: None,
-    };
+impl Default for Survey {
+    /// It takes no samples.
+    fn default() -> Self {
+        Self {
+            countdown: u32::MAX,
+            threshold: 0,
+            shadows: Box::default(),
+            fitted_at: None,
+            state: None,
+        }
+    }
+}
 
+impl Survey {
     /// Counts an access, after it has happened.
     #[inline(always)]
     pub(crate) fn note(&mut self, touch: Touch, key: &Key<'_>, cache: &Cache, now: Time) {
@@ -97,13 +107,13 @@ impl Survey {
 
     #[cold]
     fn sample(&mut self, touch: Touch, key: &Key<'_>, cache: &Cache, now: Time) {
+        self.shadows.note(touch != Touch::Write, key, cache, now);
         let Some(state) = &mut self.state else {
             self.countdown = u32::MAX;
             return;
         };
-        if curve::place_of(key.hash()) < self.threshold {
+        if curve::place_of(key.hash()) < state.curve.threshold() {
             state.curve.note(touch, key, cache, now);
-            self.threshold = state.curve.threshold();
         }
         if self.countdown > 0 {
             return;
@@ -126,8 +136,21 @@ impl Survey {
         state.gaps = (gap, gap);
     }
 
+    /// A key's item takes so many bytes now, without having been used.
+    pub(crate) fn note_resized(&mut self, key: &Key<'_>, bytes: usize) {
+        if curve::place_of(key.hash()) < self.threshold {
+            self.shadows.resize(key, bytes);
+            self.state
+                .iter_mut()
+                .for_each(|state| state.curve.resize(key, bytes));
+        }
+    }
+
     /// Forgets the reads that the curve has seen, and after a flush all else.
     pub(crate) fn reset(&mut self, has_flushed: bool) {
+        if has_flushed {
+            (*self.shadows, self.fitted_at) = Default::default();
+        }
         if let Some(state) = &mut self.state {
             state.curve.reset(has_flushed);
             if has_flushed {
@@ -155,7 +178,47 @@ impl Shard {
             countdown: 1,
             threshold: state.curve.threshold(),
             state: Some(Box::new(state)),
+            ..Survey::default()
         };
+    }
+
+    /// How LRU and S3-FIFO compare if the shard may have `limit_bytes`. To be called at every tick.
+    pub fn compare_policies(&mut self, limit_bytes: usize, now: Now) -> Comparison {
+        if self.survey.state.is_none() && !self.cache.is_choosing() {
+            *self.survey.shadows = Shadows::default();
+        } else if self
+            .survey
+            .fitted_at
+            .is_none_or(|at| now.time.0 >= at.0 + STEP_MS)
+        {
+            #[expect(
+                clippy::cast_possible_truncation,
+                reason = "it is a share of the limit"
+            )]
+            let own_bytes = (limit_bytes as f64 * self.own_share()) as usize;
+            self.survey.shadows.fit(&self.cache, own_bytes, now.time);
+            self.survey.fitted_at = Some(now.time);
+        }
+        let Survey {
+            threshold,
+            shadows,
+            state,
+            ..
+        } = &mut self.survey;
+        *threshold = shadows
+            .threshold()
+            .max(state.as_ref().map_or(0, |state| state.curve.threshold()));
+        shadows.comparison()
+    }
+
+    /// The rest of the memory belongs to replicas.
+    fn own_share(&self) -> f64 {
+        match (self.replication(), self.cache.len()) {
+            (Some(one), all @ 1..) if !one.is_sole_primary() => {
+                self.len_as(Role::Primary, Database::FIRST) as f64 / all as f64
+            }
+            _ => 1.0,
+        }
     }
 
     /// Takes the samples of a tick, and returns new findings once a second. The shard may have `limit_bytes`.
@@ -164,14 +227,7 @@ impl Shard {
         if std::mem::take(&mut state.samples_count) < SAMPLES_PER_TICK / 4 {
             state.gaps.1 = state.gaps.1.div_ceil(2);
         }
-        let stats = self.cache.stats();
-        // The rest of the memory belongs to replicas.
-        let own_share = match (self.replication(), self.cache.len()) {
-            (Some(one), all @ 1..) if !one.is_sole_primary() => {
-                self.len_as(Role::Primary, Database::FIRST) as f64 / all as f64
-            }
-            _ => 1.0,
-        };
+        let (stats, own_share) = (self.cache.stats(), self.own_share());
         let mut evicted = Vec::new();
         self.cache.take_evicted(|key| evicted.push(key.to_vec()));
         if !evicted.is_empty() {

@@ -35,10 +35,12 @@ pub enum Figure {
     Expiring,
     /// The keys of each of [`TYPES`], from here on.
     Types,
+    /// The bytes that compression saves.
+    Saved = Self::Types as isize + TYPES.len().cast_signed(),
 }
 
 /// Estimates for one pattern.
-pub type Figures = [f64; Figure::Types as usize + TYPES.len()];
+pub type Figures = [f64; Figure::Saved as usize + 1];
 
 /// A pattern as a glob, and its figures.
 pub type Prefix = (Vec<u8>, Figures);

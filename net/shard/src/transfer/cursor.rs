@@ -51,7 +51,7 @@ impl ValueCursor {
                 usize::try_from(self.position).expect("64 bits"),
             );
             let end = value.len().min(start + STRING_FACTOR * bytes_max);
-            let piece = value.as_slice().unwrap_or_else(|| {
+            let piece = item.plain_slice().unwrap_or_else(|| {
                 (value.parts_in(start..end)).for_each(|part| buffer.extend_from_slice(part));
                 buffer
             });

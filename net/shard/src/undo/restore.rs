@@ -1,6 +1,6 @@
 //! Puts back what the undo log has saved. These are ordinary writes, so replicas, snapshots and waiters follow them.
 
-use fulmar_engine::{Attributes, Key};
+use fulmar_engine::{Attributes, Compressed, Key};
 use fulmar_protocol::CommandError;
 
 use super::{Edits, Record, Whole};
@@ -41,9 +41,20 @@ impl Shard {
         match record.whole.and_then(|whole| Some((whole, pieces.next()?))) {
             None => {}
             Some((Whole::Missing, _)) => _ = entry.delete(),
-            Some((Whole::String(attributes), piece)) => {
+            Some((Whole::String(attributes, block), piece)) => {
                 let attributes = attributes.map_or(Attributes::NONE, |all| *all);
                 entry.store_item(Content::Bytes(piece), (expiry, attributes), EVENT)?;
+                if let Some((dictionary, effort, block)) = block.as_deref() {
+                    self.cache.adopt_compressed(
+                        &key,
+                        &Compressed {
+                            dictionary,
+                            effort: *effort,
+                            len: piece.len(),
+                            block: block.into(),
+                        },
+                    );
+                }
             }
             Some((Whole::Collection(kind), piece)) => {
                 entry.store_collection((kind, expiry), EVENT, |edit| edit.apply(piece))?;
@@ -53,7 +64,7 @@ impl Shard {
             None => {}
             Some(Edits::String { len }) => self.restore_string(key, len, pieces, now)?,
             Some(Edits::Collection { kind, len }) => {
-                entry.edit_collection(kind, EVENT, |edit| {
+                Entry::new(self, key, now).edit_collection(kind, EVENT, |edit| {
                     let is_evicted = edit.view().len() != len;
                     pieces
                         .filter(|_| !is_evicted)

@@ -11,7 +11,7 @@ use fulmar_node::Port;
 
 use super::timeline::{Access, Timeline};
 use super::{Case, Excuse, Verdict, require};
-use crate::clients::Reply;
+use crate::clients::{Reply, documents};
 use crate::kernel::{MS, StreamId};
 
 /// After a fault, a replica may ignore a primary that was accused in vain, until a decision ends the seal.
@@ -180,7 +180,9 @@ impl History {
             let padding = reply
                 .text()
                 .strip_prefix(format!("{number} of {key} ").as_bytes());
-            let is_whole = padding.is_some_and(|padding| padding.iter().all(|&byte| byte == b'.'));
+            let is_whole = padding.is_some_and(|padding| {
+                padding.iter().all(|&byte| byte == b'.') || documents::is_whole(padding)
+            });
             let write = self
                 .write(key, number)
                 .filter(|write| is_whole && !write.is_deletion);

@@ -13,6 +13,8 @@ use crate::world::Process;
 /// What a core's idle links may keep.
 const LINKS_BYTES_MAX: u64 = 256 << 10;
 
+/// What compression may take in a shard, however small that is.
+const COMPRESSION_BYTES_MAX: u64 = 3 << 19;
 /// How long a node may take to say that its replicas don't fit.
 const TELLING_US_MAX: u64 = 1_000 * MS;
 
@@ -87,6 +89,23 @@ pub(crate) fn check_limit(process: &Process, published: &NodeStats) -> Verdict {
     )
 }
 
+/// Dictionaries don't pile up, however often the values change and the node restarts.
+pub(crate) fn check_dictionaries(process: &Process, stats: &NodeStats) -> Verdict {
+    let (bytes, limit) = (
+        stats.shards.engine.compression_bytes,
+        process.memory_bytes_max,
+    );
+    require(
+        bytes <= limit / 16 + process.shards().count() as u64 * COMPRESSION_BYTES_MAX,
+        || {
+            format!(
+                "{} dictionaries take {bytes} B of {limit}",
+                stats.dictionaries_count
+            )
+        },
+    )
+}
+
 pub(crate) fn check_clients_gone(process: &Process) -> Result<(), String> {
     match process.node.stats().clients {
         0 => Ok(()),
@@ -106,6 +125,8 @@ pub(crate) fn check_returned(process: &Process) -> Result<(), String> {
         ("clients", stats.clients),
         ("items", engine.items),
         ("pages", engine.pages_in_use),
+        ("dictionaries", stats.dictionaries_count as u64),
+        ("bytes for compression", engine.compression_bytes),
         ("leased bytes", engine.leased_bytes),
         ("bytes of incomplete values", engine.uncommitted_bytes),
         ("watched keys", stats.shards.watched_keys),

@@ -6,9 +6,11 @@ use std::fmt;
 use super::excuses::Excuse;
 
 /// The checkers, and how many verdicts each must give in a hundred seeds. That is about a tenth of the usual.
-const VERDICTS_MIN: [(&str, u64); 23] = [
+const VERDICTS_MIN: [(&str, u64); 25] = [
     ("batches", 1_000),
     ("counters", 500),
+    ("dictionaries", 300),
+    ("documents", 1_000),
     ("events", 1_000),
     ("expiry", 20),
     ("guard", 30),

@@ -9,7 +9,7 @@ use super::slot_map::{SlotMap, is_redirection};
 use super::{Client, Command, Connection, Failure, Reply, command, in_transaction};
 use crate::checkers::history::{Outcome, Read, Sender};
 use crate::kernel::MS;
-use crate::plan::{REPLICA_LAG_MS_MAX, pick};
+use crate::plan::{Compression, REPLICA_LAG_MS_MAX, pick};
 
 /// The keys that each client writes.
 const KEYS_COUNT: usize = 5;
@@ -246,6 +246,9 @@ impl StepMaker<'_> {
                 '.',
                 pick(&mut self.client.rng, &LONG_BYTES),
             ));
+        } else if self.client.scene.setup.compression == Compression::Early && self.client.one_in(3)
+        {
+            value += &super::documents::any(self.client);
         }
         (number, value)
     }

@@ -6,6 +6,7 @@ mod batches;
 mod caching;
 mod channels;
 mod connection;
+pub(crate) mod documents;
 mod events;
 mod expiry;
 mod guard;
@@ -114,6 +115,8 @@ pub(crate) enum Workload {
     LongScripts,
     /// Keeps the memory full.
     Filler,
+    /// Writes values from which dictionaries are learnt.
+    Documents,
     /// Fills a key, and takes batches out of it.
     Batches,
     /// Sends pipelines of heavy commands.
@@ -219,6 +222,7 @@ impl Workload {
             Self::Producer => queues::produce(client).await,
             Self::Consumer => queues::consume(client).await,
             Self::LongScripts => load::long_scripts(client).await,
+            Self::Documents => documents::write_and_read(client).await,
             Self::Filler => load::fill(client).await,
             Self::Batches => batches::fill_and_take(client).await,
             Self::Heavy => heavy::copy_sets(client).await,

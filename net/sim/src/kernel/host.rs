@@ -15,6 +15,7 @@ use fulmar_shard::snapshot::read_id;
 use super::snapshots::SimSnapshot;
 use super::sockets::SimSocket;
 use super::{CoreId, DISK_BYTES_PER_US_MIN, Due, Kernel, MS, number, thread};
+use crate::plan::{Compression, Setup};
 
 /// The name that stands for all nodes that run.
 pub(crate) const CLUSTER_NAME: &str = "cache";
@@ -28,28 +29,29 @@ pub(crate) struct SimHost {
     machine: usize,
     first_core: CoreId,
     boot_ms: u64,
+    compresses_early: bool,
     brief_work_max: usize,
 }
 
 impl SimHost {
-    pub(crate) fn new(
-        kernel: &Kernel,
-        machine: usize,
-        first_core: CoreId,
-        brief_work_max: usize,
-    ) -> Self {
+    pub(crate) fn new(kernel: &Kernel, machine: usize, first_core: CoreId, setup: &Setup) -> Self {
         let boot_ms = kernel.lock().machines[machine].boot_ms;
         Self {
             kernel: kernel.clone(),
             machine,
             first_core,
             boot_ms,
-            brief_work_max,
+            compresses_early: setup.compression == Compression::Early,
+            brief_work_max: setup.brief_work_max,
         }
     }
 }
 
 impl Host for SimHost {
+    fn compresses_early(&self) -> bool {
+        self.compresses_early
+    }
+
     fn brief_work_max(&self) -> usize {
         self.brief_work_max
     }

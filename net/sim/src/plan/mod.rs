@@ -81,6 +81,7 @@ pub(crate) struct Setup {
     pub(crate) minority: Minority,
     pub(crate) dispatch: Dispatch,
     pub(crate) eviction: Eviction,
+    pub(crate) compression: Compression,
     /// There is little memory, and a client keeps it full.
     pub(crate) is_memory_full: bool,
     /// What reading or writing an element costs. With a high cost, thousands of elements stand for millions.
@@ -100,6 +101,15 @@ pub(crate) struct Setup {
     pub(crate) snapshot_ms: Option<u64>,
     /// Snapshots are loaded after a crash as well.
     pub(crate) loads_after_crash: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Compression {
+    Off,
+    /// When memory is short.
+    Auto,
+    /// As soon as there are values to learn from.
+    Early,
 }
 
 /// One client, with a seed of its own so that it stays the same when others are left out.
@@ -122,7 +132,28 @@ impl Plan {
         setup.loads_after_crash =
             setup.cores.len() > faults.len() && faults.iter().filter(is_kill).count() == 1;
         let last_ms = faults.iter().map(Fault::end_ms).max();
-        let (seed, clients) = (rng.u64(..), choose_clients(&setup, &faults, rng));
+        let (seed, mut clients) = (rng.u64(..), choose_clients(&setup, &faults, rng));
+        setup.compression = pick(
+            rng,
+            &[Compression::Off, Compression::Auto, Compression::Early],
+        );
+        if setup.compression == Compression::Early && !setup.is_unruly {
+            clients.push(Client {
+                workload: Workload::Documents,
+                seed: rng.u64(..),
+                pause_ms: 200,
+            });
+        }
+        // So few strings would save less than their dictionaries take of the reserve.
+        if setup.compression == Compression::Early
+            && setup.is_memory_full
+            && !setup.eviction.may_lose(false)
+        {
+            setup.compression = Compression::Auto;
+        }
+        if setup.eviction.may_lose(false) && rng.u8(..4) == 0 {
+            setup.eviction = Eviction::Auto;
+        }
         // Large keys in the shortest steps would take too many turns.
         if clients
             .iter()
@@ -202,6 +233,7 @@ impl Setup {
             } else {
                 pick(rng, &Eviction::ALL)
             },
+            compression: Compression::Auto,
             is_memory_full: kind < 3 && nodes_count <= 3,
             element_us: pick(rng, &[1, 1, 10, 60]),
             brief_work_max: pick(rng, &[0, 4, 256, 2_048, 1 << 20]),

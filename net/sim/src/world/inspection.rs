@@ -19,6 +19,12 @@ impl World<'_> {
                 memory::check_limit(process, &stats)?;
                 memory::check_told(process, machine, &checkers.timeline, now)
             });
+            // Its count shows that nodes learn more than once.
+            if stats.dictionaries_count > 1 && stats.shards.engine.compressed_items > 0 {
+                scene.judge("dictionaries", |_, _| {
+                    memory::check_dictionaries(process, &stats)
+                });
+            }
             if stats.persistence.is_on {
                 scene.judge("snapshots", |checkers, _| {
                     process.snapshots.check(

@@ -19,7 +19,7 @@ use crate::kernel::thread::{self, BUSY_US_MIN, Break, Thread};
 use crate::kernel::{
     CLUSTER_NAME, CoreId, Due, Kernel, MS, SimBackend, SimDatagrams, SimDisk, SimHost, SimListener,
 };
-use crate::plan::{DRAIN_MS_MAX, REPLICA_LAG_MS_MAX, Setup};
+use crate::plan::{Compression, DRAIN_MS_MAX, REPLICA_LAG_MS_MAX, Setup};
 
 /// A core that finds no news waits twice as long each time before its next turn, up to this.
 const IDLE_POLL_US_MAX: u64 = 2 * MS;
@@ -80,7 +80,7 @@ impl Process {
             ..Ports::default()
         };
         Bug::put_back(bug);
-        let host = Arc::new(SimHost::new(kernel, machine, ids[0], setup.brief_work_max));
+        let host = Arc::new(SimHost::new(kernel, machine, ids[0], setup));
         let member = setup.is_cluster.then(|| member(kernel, machine));
         let own = member.as_ref().map(|member| member.state.node);
         let boot = Boot::new(config, ports, own, host).expect("there are no certificates");
@@ -241,6 +241,7 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
         return_after_ms: Some(1_000),
         value_bytes_max: 1 << 20,
         eviction: setup.eviction,
+        compression_exempt: Vec::new(),
         prefix_separators: Some(":".to_owned()),
         hot_key_rps: 10,
         hot_copy_ms: setup.hot_copy_ms,
@@ -251,7 +252,11 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
         cluster: setup
             .is_cluster
             .then(|| cluster_config(setup, launch, address)),
-        parameters: vec![busy.expect("a number"), events.expect("known classes")],
+        parameters: vec![
+            busy.expect("a number"),
+            events.expect("known classes"),
+            ConfigChange::Compression(setup.compression != Compression::Off),
+        ],
         file: None,
         log: None,
         sentinel_port: None,

@@ -2,7 +2,7 @@
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number;
-use fulmar_shard::{Edit, Extent, KeyEvent, StringValue};
+use fulmar_shard::{Edit, Extent, KeyEvent};
 
 use super::bit_offset;
 use crate::arguments::{Parsed, integer, is};
@@ -184,7 +184,7 @@ pub(super) fn bit_field(call: &mut Call<'_>, may_write: bool) -> Replied {
 
 /// Executes one operation of BITFIELD, and returns its reply.
 fn apply(edit: &mut Edit<'_>, field: BitField, action: BitFieldAction) -> Parsed<Option<i128>> {
-    let bytes = edit.string().map_or(0, |value| bytes_of(&value, field));
+    let bytes = bytes_of(edit, field);
     let old = number_in(bytes << (field.offset % 8), field);
     let (number, overflow) = match action {
         BitFieldAction::Get => (old, Overflow::Wrap),
@@ -212,14 +212,9 @@ fn last_byte(field: BitField) -> usize {
 }
 
 /// The bytes from the field's first one on, which is the highest; zeros behind the value.
-fn bytes_of(value: &StringValue<'_>, field: BitField) -> u128 {
-    let first = field.offset / 8;
+fn bytes_of(edit: &mut Edit<'_>, field: BitField) -> u128 {
     let mut bytes = [0; 16];
-    let there = value.parts_in(first..first + FIELD_BYTES_MAX).flatten();
-    bytes
-        .iter_mut()
-        .zip(there)
-        .for_each(|(to, from)| *to = *from);
+    edit.read(field.offset / 8, &mut bytes[..FIELD_BYTES_MAX]);
     u128::from_be_bytes(bytes)
 }
 

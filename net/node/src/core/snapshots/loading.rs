@@ -91,9 +91,7 @@ impl Reader {
         if self.unapplied.is_none() {
             streams.sort_by_key(|(blocks, _)| std::cmp::Reverse(load.position(blocks.stream())));
         }
-        let Some((blocks, items_count)) = streams
-            .last_mut()
-            .filter(|_| !process.snapshots.is_contended(now))
+        let Some((blocks, items_count)) = streams.last_mut().filter(|_| !process.is_contended(now))
         else {
             return Ok(Pace::Now);
         };

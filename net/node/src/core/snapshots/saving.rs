@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::ShardIndex;
-use fulmar_shard::snapshot::{Occasion, Summary, encode_header};
+use fulmar_shard::snapshot::{Format, Occasion, Summary, encode_header};
 use fulmar_shard::{Account, Bug, Charge, Shard};
 
 use super::work::{Pace, take_all};
@@ -110,6 +110,11 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
     .map_err(|error| describe(&error, dispatcher))?;
     let attempt = Attempt {
         id: process.host.random(),
+        format: if process.learner.dictionaries_count() > 0 {
+            Format::Compressed
+        } else {
+            Format::Plain
+        },
         file,
         began: dispatcher.now().time,
         bytes_count: AtomicU64::new(0),
@@ -126,7 +131,7 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
         memory: Mutex::new(Charge::new(Account::Snapshots, &process.budget)),
         watchdog: Mutex::new(Watchdog::new(dispatcher.now().time)),
     };
-    attempt.append(encode_header(attempt.id));
+    attempt.append(encode_header(attempt.id, attempt.format));
     state.attempt = Some(Arc::new(attempt));
     Ok(())
 }
@@ -166,7 +171,7 @@ impl Writer {
         let attempt = lock(&process.snapshots.state).attempt.clone();
         let mut tokens = Tokens::new(&process.shards);
         let attempt = attempt.filter(|one| !one.is_closed() && tokens.try_take(own))?;
-        tokens.shard(own).begin_saving(attempt.id);
+        tokens.shard(own).begin_saving(attempt.id, attempt.format);
         Some(Self {
             attempt,
             has_caught_up: false,
@@ -182,7 +187,7 @@ impl Writer {
         );
         let (attempt, mut tokens) = (&*self.attempt, Tokens::new(&process.shards));
         let is_pausing = || (process.host.clock_us() / PERIOD_US).is_multiple_of(2);
-        if process.snapshots.is_contended(now) && is_pausing() || !tokens.try_take(own) {
+        if process.is_contended(now) && is_pausing() || !tokens.try_take(own) {
             return Some(Pace::Now);
         }
         if attempt.is_closed() {
@@ -244,6 +249,7 @@ impl Attempt {
         // A SAVE that comes later must see that this attempt is closed.
         let state = lock(&process.snapshots.state);
         let summary = Summary {
+            format: self.format,
             unix_ms: now.unix_ms.max(0).cast_unsigned(),
             occasion: match state.last {
                 Last::Due if state.is_cluster_stop => Occasion::ClusterStop,

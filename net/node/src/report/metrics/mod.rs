@@ -136,10 +136,10 @@ const TOTALS: [(&str, &str, Read); 22] = [
 ];
 
 /// Gauges.
-const LEVELS: [(&str, &str, Read); 12] = [
+const LEVELS: [(&str, &str, Read); 15] = [
     (
         "memory_used_bytes",
-        "Memory of items, index and buffers; its sum is used_memory in INFO",
+        "Memory of items, index, dictionaries and buffers; its sum is used_memory in INFO",
         |_, stats| super::info::used_bytes(stats),
     ),
     ("items", "Items held", |_, stats| stats.items),
@@ -154,6 +154,21 @@ const LEVELS: [(&str, &str, Read); 12] = [
     ("value_bytes", "Bytes of stored values", |_, stats| {
         stats.value_bytes
     }),
+    (
+        "compressed_items",
+        "Strings that are stored compressed",
+        |_, stats| stats.compressed_items,
+    ),
+    (
+        "compression_saved_bytes",
+        "Bytes by which compression has shortened the stored values",
+        |_, stats| stats.saved_bytes,
+    ),
+    (
+        "compression_bytes",
+        "Memory of dictionaries and for compressing",
+        |_, stats| stats.compression_bytes,
+    ),
     (
         "memory_limit_bytes",
         "The shard's memory limit",

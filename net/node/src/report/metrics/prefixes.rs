@@ -29,6 +29,11 @@ pub(super) fn register(process: &Process, user: Option<&User>, registry: &mut Re
             Figure::Bytes,
         ),
         (
+            "prefix_saved_bytes",
+            "Estimated memory that compression saves for the keys with a pattern",
+            Figure::Saved,
+        ),
+        (
             "prefix_keys",
             "Estimated number of keys with a pattern",
             Figure::Keys,

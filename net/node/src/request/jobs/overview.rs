@@ -127,7 +127,7 @@ impl Job for Collector {
         if self.asked.accept(part)
             && let Reply::Bytes(bytes) = reply
             && let Some(Token::Bulk(text)) = next_token(&mut &bytes[..])
-            && let Ok(overview) = serde_json::from_slice(text)
+            && let Some(overview) = Overview::decode(text)
         {
             self.sum.add(overview);
             self.missing_count -= 1;

@@ -408,8 +408,7 @@ impl InboundNodeSession {
                 Ok(())
             }
             NodeRequest::Overview => {
-                let text = serde_json::to_vec(&Overview::of(context.dispatcher.process()))
-                    .expect("plain data");
+                let text = Overview::of(context.dispatcher.process()).encode();
                 with_sink(forwarded.form(), context.output.replies(), |sink| {
                     sink.bulk(&text);
                 });

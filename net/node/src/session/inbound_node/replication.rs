@@ -1,5 +1,7 @@
 //! The frames of replication: batches and cuts of primaries, and the answers of followers.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use fulmar_cluster::ShardIndex;
 use fulmar_cluster::replication::{
     Control, ControlSink, Header, Replication, Verdict, decode_control,
@@ -8,6 +10,7 @@ use fulmar_protocol::node::Goodbye;
 
 use super::{InboundNodeSession, Phase};
 use crate::cuts::ArrivingCut;
+use crate::dispatch::waits::Wake;
 use crate::link::greeting::AuthenticatedNode;
 use crate::link::replicate::apply_batch;
 use crate::request::Context;
@@ -17,6 +20,9 @@ use crate::session::Stop;
 const BULK_BYTES: usize = 16 * 1_024;
 /// How long writes that belong to a newer topology wait for it. After that they are requested again.
 const AHEAD_MS_MAX: u64 = 2_000;
+
+/// How late a batch may get while its shard makes room by compressing. A quarter of `--max-replica-lag-ms` is a bound, too.
+const HELD_MS_MAX: u64 = 200;
 
 impl InboundNodeSession {
     /// The header at the front of `input`, and the shard for which it is, whose token is then held.
@@ -49,6 +55,11 @@ impl InboundNodeSession {
         let late_ms = self
             .sent_ms
             .map_or(0, |sent_ms| self.lateness.of(sent_ms, context.now()));
+        if self.sent_ms.is_some() && waits_for_room(input, late_ms, context) {
+            self.lateness.note_held(context.now());
+            context.dispatcher.wait(Wake::Compression, context.id);
+            return Some(Stop::Wait);
+        }
         if let Some(cut) = &mut self.cut {
             let (header, sent_ms) = (
                 header_of(&mut input, proven, context),
@@ -153,6 +164,25 @@ impl InboundNodeSession {
         context.dispatcher.wakeups.has_acks = true;
         (is_accepted != Some(true)).then_some(Stop::Close)
     }
+}
+
+/// Strings arrive plain, so a full sync must be no faster than compression.
+fn waits_for_room(mut batch: &[u8], late_ms: u64, context: &Context<'_, '_>) -> bool {
+    let process = context.dispatcher.process();
+    let lag_ms_max = process
+        .config
+        .cluster
+        .as_ref()
+        .map(|one| u64::from(one.replica_lag_ms_max))
+        .filter(|&ms| ms > 0);
+    batch.len() >= BULK_BYTES / 4
+        && late_ms < lag_ms_max.map_or(HELD_MS_MAX, |ms| HELD_MS_MAX.min(ms / 4))
+        && Header::decode(&mut batch).is_ok_and(|header| {
+            process
+                .thread(header.to.core.core.index())
+                .holds_back_syncs
+                .load(Relaxed)
+        })
 }
 
 /// The header at the front of `input`; `None` if it is invalid, or does not match the node at the other end.

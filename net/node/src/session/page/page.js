@@ -142,7 +142,7 @@ function table(id, whenEmpty, order, columns) {
 
 const tables = {
   prefixes: table("prefixes", "No keys.", "bytes", [
-    ["prefix", "prefix", plain], ["memory", "bytes", bytes], ["share", "share", percent], ["keys", "keys", count],
+    ["prefix", "prefix", plain], ["memory", "bytes", bytes], ["share", "share", percent], ["saved", "saved_bytes", bytes], ["keys", "keys", count],
     ["types", "typeNames", plain], ["with TTL", "ttl_share", percent], ["reads/s", "reads", count],
     ["hit ratio", "hit_ratio", percent], ["writes/s", "writes", count], ["evictions/s", "evictions", count],
   ]),
@@ -200,6 +200,9 @@ function show(data) {
   timeCharts.forEach((draw) => draw(data));
   showCluster(data);
   showCurve(data);
+  const better = data.better_eviction;
+  byId("policy").textContent = better ? `With --eviction ${better.policy} there would be ${percent(better.fewer_misses)} fewer misses.` : "";
+  byId("saved").textContent = data.saved_bytes ? `Compression saves ${bytes(data.saved_bytes)}.` : "";
   showTreemap(data.prefixes);
   Object.entries(tables).forEach(([field, draw]) => draw(data[field]));
 }

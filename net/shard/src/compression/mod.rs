@@ -1,0 +1,278 @@
+//! When a shard compresses, and with what. The engine does the work, and the shard's core gives it the time.
+//!
+//! ```text
+//! one shard's strings --> Samples --> Lesson, on another thread --> Plan --> Learner --> all shards
+//! ```
+
+mod learner;
+mod plan;
+mod rewrite;
+mod samples;
+mod schedule;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use fulmar_cluster::FormatLevel;
+use fulmar_engine::{Cache, Codebook, Effort, Guide, Key, Time};
+
+pub use self::learner::{Learner, Lesson};
+use self::learner::{Outlook, Report};
+use self::plan::Plan;
+use self::rewrite::Rewrite;
+use crate::survey::Survey;
+use crate::{HotKey, Now, Shard, Writes};
+
+/// After so many new bytes the shard is watched for this long, since more are likely to follow.
+const BURST_BYTES: u64 = 64 << 10;
+const WATCH_MS: u64 = 500;
+/// With more than this in its queue, a shard is behind.
+const QUEUED_BYTES_MAX: usize = 256 << 10;
+
+/// How much of its core's time compression asks for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Demand {
+    /// None before the next tick.
+    #[default]
+    None,
+    /// None now, but perhaps in a moment.
+    Watch,
+    /// Compressed strings could be shorter.
+    Polish,
+    /// There are plain strings, or samples to draw.
+    Normal,
+    /// A full sync waits for the room.
+    Sync,
+    /// Writes would soon be refused, or would evict what fits compressed.
+    Urgent,
+}
+
+/// A shard's part.
+pub(crate) struct Compression {
+    pub(crate) learner: Arc<Learner>,
+    outlook: Outlook,
+    reviewed_at: Option<Time>,
+    /// The samples that it is drawing.
+    lesson: Option<Lesson>,
+    /// These stay plain.
+    hot_keys: Vec<HotKey>,
+    /// The engine's count at the last burst.
+    written_bytes: u64,
+    watched_until: Time,
+    rewrite: Rewrite,
+}
+
+struct ShardGuide<'a> {
+    compression: &'a Compression,
+    plan: &'a Plan,
+    survey: &'a mut Survey,
+}
+
+impl Guide for ShardGuide<'_> {
+    fn codebook(&self, key: &[u8]) -> Option<&Codebook> {
+        let is_hot = self.compression.hot_keys.iter().any(|hot| *hot.key == *key);
+        self.plan
+            .codebook(key)
+            .filter(|_| !is_hot && !self.compression.learner.is_exempt(key))
+    }
+
+    fn note_resized(&mut self, key: &Key<'_>, bytes: usize) {
+        self.survey.note_resized(key, bytes);
+    }
+}
+
+impl Shard {
+    /// Lets it compress when its node's memory gets short.
+    pub fn learn_with(&mut self, learner: Arc<Learner>) {
+        self.compression = Some(Box::new(Compression {
+            learner,
+            outlook: Outlook::default(),
+            reviewed_at: None,
+            lesson: None,
+            hot_keys: Vec::new(),
+            written_bytes: 0,
+            watched_until: Time(0),
+            rewrite: Rewrite::default(),
+        }));
+    }
+
+    /// Whether much was written since [`compression_demand`](Self::compression_demand) was asked.
+    #[inline]
+    pub fn has_new_strings(&self) -> bool {
+        self.compression.as_ref().is_some_and(|own| {
+            self.cache.compressible_bytes_ever() >= own.written_bytes + BURST_BYTES
+        })
+    }
+
+    /// Reports to the learner, and takes its newest plan.
+    pub fn compression_demand(&mut self, now: Now) -> Demand {
+        self.review_compression(now.time);
+        let Some(own) = &self.compression else {
+            return Demand::None;
+        };
+        let (outlook, pass) = (&own.outlook, self.cache.pass_effort());
+        let has_plain = own.lesson.is_some() || has_plain_strings(&self.cache);
+        let should_fit = own.rewrite.covers(own.written_bytes) || self.is_syncing(now);
+        match () {
+            () if self.is_saving_plain() => Demand::None,
+            () if has_plain && outlook.is_about_to_refuse => Demand::Urgent,
+            () if has_plain && outlook.is_about_to_evict && should_fit => Demand::Urgent,
+            () if (has_plain || pass.is_some()) && self.holds_back_syncs(now) => Demand::Sync,
+            () if has_plain => Demand::Normal,
+            () if pass.is_some() => Demand::Polish,
+            () if outlook.awaits_plan || outlook.plan.is_some() && now.time < own.watched_until => {
+                Demand::Watch
+            }
+            () => Demand::None,
+        }
+    }
+
+    /// Whether full syncs would evict what compression is about to make room for.
+    pub fn holds_back_syncs(&self, now: Now) -> bool {
+        self.is_syncing(now)
+            && !self.is_saving_plain()
+            && self.compression.as_ref().is_some_and(|own| {
+                own.outlook.is_tight
+                    && (own.outlook.awaits_plan
+                        || self.cache.queued_bytes() > QUEUED_BYTES_MAX
+                        || self.cache.pass_effort().is_some())
+            })
+    }
+
+    fn is_saving_plain(&self) -> bool {
+        self.consumers
+            .saver
+            .as_ref()
+            .is_some_and(|saver| saver.is_plain())
+    }
+
+    fn is_syncing(&self, now: Now) -> bool {
+        self.replication()
+            .is_some_and(|one| one.is_being_filled(now.cluster_time()))
+    }
+
+    /// The most effort with which it keeps up.
+    pub fn affordable_effort(&self) -> Effort {
+        let is_tight = self
+            .compression
+            .as_ref()
+            .is_some_and(|own| own.outlook.is_tight);
+        match self.cache.queued_bytes() > QUEUED_BYTES_MAX
+            || is_tight && self.cache.pass_effort() == Some(Effort::Fast)
+        {
+            true => Effort::Fast,
+            false => Effort::Thorough,
+        }
+    }
+
+    /// Takes a step, and more while `has_time`. Returns samples that are complete, for another thread to learn from.
+    pub fn compress(
+        &mut self,
+        effort: Effort,
+        now: Now,
+        has_time: &mut dyn FnMut() -> bool,
+    ) -> Option<Lesson> {
+        if let Some(mut lesson) = self.compression.as_mut()?.lesson.take() {
+            while lesson.draw(self, now.time) {
+                if !has_time() {
+                    self.compression.as_mut()?.lesson = Some(lesson);
+                    return None;
+                }
+            }
+            return lesson.if_promising();
+        }
+        let _reserve = self.budget.clone().and_then(|budget| {
+            budget.collect_unused(self);
+            budget
+                .is_full()
+                .then(|| budget.claim(Writes::Freeing(0), self))
+        });
+        let compression = self.compression.as_deref()?;
+        let mut guide = ShardGuide {
+            compression,
+            plan: compression.outlook.plan.as_ref()?,
+            survey: &mut self.survey,
+        };
+        loop {
+            self.cache.compress_step(effort, &mut guide);
+            let has_more = self.cache.queued_bytes() > 0
+                || self
+                    .cache
+                    .pass_effort()
+                    .is_some_and(|least| least <= effort);
+            if !has_more || !has_time() {
+                return None;
+            }
+        }
+    }
+
+    fn review_compression(&mut self, now: Time) {
+        if self
+            .replica
+            .as_mut()
+            .is_some_and(|replica| replica.replication.take_flush())
+        {
+            self.forget_dictionaries();
+        }
+        let (has_new_strings, index) = (self.has_new_strings(), self.index());
+        // An older release could neither hold as much, nor read the snapshot.
+        let is_allowed = self
+            .replication()
+            .is_none_or(|one| one.format_level() >= FormatLevel::COMPRESSION);
+        let Some(own) = self
+            .compression
+            .as_mut()
+            .filter(|own| has_new_strings || own.reviewed_at != Some(now))
+        else {
+            return;
+        };
+        if has_new_strings {
+            (own.written_bytes, own.watched_until) =
+                (self.cache.compressible_bytes_ever(), Time(now.0 + WATCH_MS));
+        }
+        let report = Report::of(&self.cache);
+        let (outlook, lesson) = own.learner.review(index, report, is_allowed, now);
+        if outlook.plan.as_ref().map(Arc::as_ptr) != own.outlook.plan.as_ref().map(Arc::as_ptr) {
+            match outlook.plan {
+                Some(_) => self.cache.begin_compressing(),
+                None => self.cache.end_compressing(),
+            }
+        }
+        own.rewrite
+            .note_evictions(self.cache.stats().evicted, report.written);
+        if !has_plain_strings(&self.cache) {
+            let has_room = outlook.plan.is_some() && !outlook.is_tight;
+            own.rewrite
+                .note_rest(has_room, report.written, report.plain_bytes());
+        }
+        self.cache.set_dictionary_bytes(outlook.shared_bytes);
+        own.lesson = own.lesson.take().or(lesson);
+        (own.outlook, own.reviewed_at) = (outlook, Some(now));
+    }
+
+    /// Reading a plain string is cheaper.
+    pub(crate) fn keep_hot_keys_plain(&mut self) {
+        if let Some(own) = &mut self.compression {
+            own.hot_keys = self.hot_keys.hot().collect();
+            for hot in &own.hot_keys {
+                self.cache
+                    .decompress(&self.cache.key(&hot.key).in_database(hot.database));
+            }
+        }
+    }
+
+    /// Dictionaries and samples have pieces of values, so they must not outlive a flush.
+    pub(crate) fn forget_dictionaries(&mut self) {
+        if let Some(own) = self.compression.take() {
+            own.learner.forget();
+            self.cache.end_compressing();
+            self.cache.set_dictionary_bytes(0);
+            self.learn_with(own.learner);
+        }
+    }
+}
+
+fn has_plain_strings(cache: &Cache) -> bool {
+    cache.queued_bytes() > 0 || cache.pass_effort() == Some(Effort::Fast)
+}
