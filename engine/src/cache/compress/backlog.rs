@@ -10,7 +10,7 @@ use crate::compression::Effort;
 use crate::item::{Meta, key_of};
 use crate::key::Key;
 use crate::limits::{COMPRESSED_BYTES, PAGE_BYTES};
-use crate::order::{Idle, ListId, ListKind, UnusedSince};
+use crate::order::{ListId, ListKind, Queues, UnusedSince};
 use crate::slab::{ClassId, Handle};
 
 /// The queue's strings take at most this fraction of the memory. They count as used when they leave it.
@@ -136,14 +136,23 @@ impl Cache {
     /// plain ones fills its few pages.
     #[inline]
     pub(in crate::cache) fn may_have_young_victim(&self, class: ClassId) -> bool {
-        let is_young =
-            |idle: Idle| idle.min < (2 * self.config.memory_bytes_max / QUEUE_DIVISOR) as u64;
-        self.compression.backlog.is_some()
-            && (self.slab.owned_count(class) <= FEW_PAGES
-                || self
-                    .lists
-                    .tail_idle(ListId::new(class, ListKind::First))
-                    .is_some_and(is_young))
+        self.compression.backlog.is_some() && self.has_young_tail(class)
+    }
+
+    /// A search for older items costs as much as dozens of evictions, so this must rarely be true in vain.
+    fn has_young_tail(&self, class: ClassId) -> bool {
+        // S3-FIFO's first list is always young.
+        if self.lists.queues() == Queues::Fifo && self.evictions_to_look[class.index()] > 0 {
+            return false;
+        }
+        let mut young_bytes = (2 * self.config.memory_bytes_max / QUEUE_DIVISOR) as u64;
+        if self.slab.owned_count(class) <= FEW_PAGES {
+            let stats = self.stats();
+            young_bytes = young_bytes.max(stats.value_bytes.midpoint(stats.saved_bytes));
+        }
+        self.lists
+            .tail_idle(ListId::new(class, ListKind::First))
+            .is_some_and(|idle| idle.min < young_bytes)
     }
 
     /// The next item to look at, with its age unless it is new. `None` need not be the end.
