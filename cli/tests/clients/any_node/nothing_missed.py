@@ -32,6 +32,7 @@ def scans_through_a_restart(context):
         scans = [(command, set(), share) for share in (500, 1_500, 2_500)
                  for command in (["SCAN"], ["HSCAN", f"{tag}h"], ["ZSCAN", f"{tag}z"], ["SSCAN", f"{tag}s"])]
         cursors = [scan(link, command, 0, seen, share) for command, seen, share in scans]
+        require(b"0" not in cursors, "a scan has ended early")
         victim.kill()
         victim.start()
         cluster.wait_ready()
