@@ -183,6 +183,7 @@ fn items_that_are_read_survive_a_scan_with_s3_fifo() {
         let server = Running::with(|config| {
             config.eviction = eviction;
             config.memory_bytes_max = 8 << 20;
+            config.compression_exempt = vec!["scanned:".into()];
         });
         let mut client = connect(server.resp());
         let set_policy =
