@@ -61,7 +61,7 @@ pub(super) fn by_preference(lists: &Lists, slab: &Slab) -> impl Iterator<Item = 
         // A class is left without free chunks rather than that nothing can be written.
         Queues::Parted => usize::MAX,
     };
-    { ranked(lists, slab, kind, free_share) }.map(|(donor, _)| donor)
+    ranked(lists, slab, kind, free_share, Rank(0))
 }
 
 /// The classes that should give up a page for `needy`, best first. None if the others' items are as old or
@@ -83,10 +83,14 @@ pub(super) fn for_class(
     } else {
         0
     };
-    ranked(lists, slab, kind, FREE_SHARE)
-        .filter(move |(donor, _)| donor.list.class() != needy)
-        .take_while(move |&(_, rank)| rank > Rank::idle(idle_max))
-        .map(|(donor, _)| donor)
+    ranked(
+        lists,
+        slab,
+        kind,
+        FREE_SHARE,
+        Rank::idle(idle_max.saturating_add(1)),
+    )
+    .filter(move |donor| donor.list.class() != needy)
 }
 
 fn ranked(
@@ -94,7 +98,8 @@ fn ranked(
     slab: &Slab,
     kind: ListKind,
     free_share: usize,
-) -> impl Iterator<Item = (Donor, Rank)> + use<> {
+    rank_min: Rank,
+) -> impl Iterator<Item = Donor> + use<> {
     let mut donors = [(Rank::SPARE, ListId::new(ClassId::SEGMENT_LARGE, kind)); CLASSES_COUNT];
     let mut count = 0;
     for class in ClassId::all() {
@@ -107,12 +112,12 @@ fn ranked(
             _ => Rank::idle_of_other_kind(idle_without_a_page(lists, slab, list)),
         };
         donors[count] = (rank, list);
-        count += 1;
+        count += usize::from(rank >= rank_min);
     }
     donors[..count].sort_unstable_by_key(|&(rank, list)| Reverse((rank, list.class())));
     donors.into_iter().take(count).map(|(rank, list)| {
         let has_spare = rank == Rank::SPARE;
-        (Donor { list, has_spare }, rank)
+        Donor { list, has_spare }
     })
 }
 

@@ -173,10 +173,15 @@ impl Ages {
         self.due = self.clock + INTERVAL_MIN;
     }
 
+    /// A list loses its marks in the order of their age.
+    fn oldest_mark(&self, list: ListId) -> Option<usize> {
+        let first = self.marks[list.index()][..self.count].partition_point(|mark| mark.is_none());
+        (first < self.count).then_some(first)
+    }
+
     /// How long ago the tail of a list was used. The list must not be empty.
     pub(super) fn tail_idle(&self, list: ListId) -> Idle {
-        let marks = &self.marks[list.index()][..self.count];
-        let first = marks.iter().position(|mark| !mark.is_none());
+        let first = self.oldest_mark(list);
         let since = |mark: usize| self.clock - self.made[mark];
         Idle {
             min: first.map_or(0, since),
@@ -209,13 +214,13 @@ impl Ages {
 
     /// How many bytes were used in all caches since the tail of a list was.
     pub(super) fn tail_idle_in_all(&self, list: ListId) -> u64 {
-        let marks = &self.marks[list.index()][..self.count];
         let used_at = match self.clock == self.reported_at {
             true => self.used_at,
             false => self.clock_of_all(),
         };
-        let first = marks.iter().position(|mark| !mark.is_none());
-        let since = first.map_or(used_at, |mark| self.made_in_all[mark]);
+        let since = self
+            .oldest_mark(list)
+            .map_or(used_at, |mark| self.made_in_all[mark]);
         self.clock_of_all() - since
     }
 

@@ -10,7 +10,7 @@ use crate::compression::Effort;
 use crate::item::{Meta, key_of};
 use crate::key::Key;
 use crate::limits::{COMPRESSED_BYTES, PAGE_BYTES};
-use crate::order::{ListId, ListKind, Queues, UnusedSince};
+use crate::order::{ListId, ListKind, UnusedSince};
 use crate::slab::{ClassId, Handle};
 
 /// The queue's strings take at most this fraction of the memory. They count as used when they leave it.
@@ -136,15 +136,13 @@ impl Cache {
     /// plain ones fills its few pages.
     #[inline]
     pub(in crate::cache) fn may_have_young_victim(&self, class: ClassId) -> bool {
-        self.compression.backlog.is_some() && self.has_young_tail(class)
+        // A search for older items costs as much as dozens of evictions, so one that has failed is not repeated at once.
+        self.compression.backlog.is_some()
+            && self.evictions_to_look[class.index()] == 0
+            && self.has_young_tail(class)
     }
 
-    /// A search for older items costs as much as dozens of evictions, so this must rarely be true in vain.
     fn has_young_tail(&self, class: ClassId) -> bool {
-        // S3-FIFO's first list is always young.
-        if self.lists.queues() == Queues::Fifo && self.evictions_to_look[class.index()] > 0 {
-            return false;
-        }
         let mut young_bytes = (2 * self.config.memory_bytes_max / QUEUE_DIVISOR) as u64;
         if self.slab.owned_count(class) <= FEW_PAGES {
             let stats = self.stats();
@@ -195,10 +193,11 @@ impl Cache {
             .then_some((handle, Some(since)))
     }
 
-    /// A string of `len` has so many new plain bytes. It is not queued, since more edits are likely to follow.
+    /// An edit makes a plain string of `len` out of `old`. It is not queued, since more edits are likely to follow.
     #[inline]
-    pub(in crate::cache) fn note_edit(&mut self, len: usize, new_bytes: usize) {
+    pub(in crate::cache) fn note_edit(&mut self, old: Option<Handle>, len: usize) {
         if COMPRESSED_BYTES.contains(&len) {
+            let new_bytes = len - old.map_or(0, |old| self.item(old).stored().len());
             self.compression.written_bytes += new_bytes as u64;
             self.owe(Effort::Fast, new_bytes);
         }
