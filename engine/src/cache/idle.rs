@@ -16,13 +16,6 @@ pub enum Idleness {
 }
 
 impl Cache {
-    /// Gives the marks their time, and frees unused dictionaries. To be called several times a second.
-    pub fn tick(&mut self, now: Time) {
-        self.lists.set_time(&mut self.slab, now);
-        self.free_unused_dictionaries();
-        self.resume_stalled();
-    }
-
     /// Looks at a key's item and at up to `count_max` younger ones. A missing key counts as used `now`.
     pub fn idleness(&self, key: &Key<'_>, count_max: usize, now: Time) -> Idleness {
         if self.config.eviction == Eviction::S3Fifo {

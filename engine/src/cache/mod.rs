@@ -310,6 +310,13 @@ impl Cache {
         }
     }
 
+    /// Does the periodic upkeep. To be called several times a second.
+    pub fn tick(&mut self, now: Time) {
+        self.lists.set_time(&mut self.slab, now);
+        self.free_unused_dictionaries();
+        self.resume_stalled();
+    }
+
     /// Sets the counters of events to zero.
     pub fn reset_stats(&mut self) {
         self.stats.reset_events();

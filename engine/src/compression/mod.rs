@@ -22,11 +22,23 @@ pub use lz4::{Codebook, Compressor, Effort, shrinks_to};
 #[derive(Clone, Debug)]
 pub struct Compressed<'a> {
     /// What the block refers to.
-    pub dictionary: &'a Arc<Dictionary>,
+    pub dictionary: Cow<'a, Arc<Dictionary>>,
     /// How it was made.
     pub effort: Effort,
     /// The length of the string.
     pub len: usize,
     /// An LZ4 block.
     pub block: Cow<'a, [u8]>,
+}
+
+impl Compressed<'_> {
+    /// A copy that outlives its item.
+    pub fn into_owned(self) -> Compressed<'static> {
+        Compressed {
+            dictionary: Cow::Owned(self.dictionary.into_owned()),
+            effort: self.effort,
+            len: self.len,
+            block: Cow::Owned(self.block.into_owned()),
+        }
+    }
 }

@@ -95,7 +95,7 @@ impl<'a> ItemValue<'a> {
     #[inline]
     pub fn compressed(&self) -> Option<Compressed<'a>> {
         self.compressed.map(|(envelope, decoder)| Compressed {
-            dictionary: &decoder.dictionary,
+            dictionary: Cow::Borrowed(&decoder.dictionary),
             effort: envelope.tried.map_or(Effort::Fast, |_| Effort::Thorough),
             len: envelope.len(),
             block: self.block(),

@@ -190,7 +190,7 @@ impl Pair {
             self.cache.adopt_compressed(
                 key,
                 &Compressed {
-                    dictionary,
+                    dictionary: std::borrow::Cow::Borrowed(dictionary),
                     effort,
                     len,
                     block: block.into(),

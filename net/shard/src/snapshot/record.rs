@@ -4,6 +4,7 @@
 //! kind and flags u8 | label | key text | [deadline] | [attributes] | body text
 //! ```
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use fulmar_engine::{Compressed, Dictionary, Effort, KEY_BYTES_MAX};
@@ -105,7 +106,7 @@ pub(super) fn put_compressed(
     out: &mut Vec<u8>,
 ) {
     put_number(
-        2 * place_among(dictionaries, string.dictionary) + string.effort as u64,
+        2 * place_among(dictionaries, &string.dictionary) + string.effort as u64,
         out,
     );
     put_number(string.len as u64, out);
@@ -118,7 +119,7 @@ pub(super) fn compressed<'a>(
 ) -> Option<Compressed<'a>> {
     let [first, len] = [(); 2].map(|()| usize::try_from(number(&mut body)?).ok());
     Some(Compressed {
-        dictionary: dictionaries.get(first? / 2)?,
+        dictionary: Cow::Borrowed(dictionaries.get(first? / 2)?),
         effort: [Effort::Fast, Effort::Thorough][first? % 2],
         len: len?,
         block: body.into(),

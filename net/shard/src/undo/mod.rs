@@ -10,11 +10,10 @@
 mod restore;
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use fulmar_engine::{
-    Attributes, Cache, Collection, CollectionType, Database, Dictionary, Direction, Effort, Expiry,
-    Item, Key, Text, Time,
+    Attributes, Cache, Collection, CollectionType, Compressed, Database, Direction, Expiry, Item,
+    Key, Text, Time,
 };
 use hashbrown::HashTable;
 
@@ -75,13 +74,11 @@ enum Edits {
 /// What the last piece holds.
 enum Whole {
     Missing,
-    String(Option<Box<Attributes>>, Option<Box<SavedBlock>>),
+    /// Restored plain, a compressed one would take more memory than its deletion has freed.
+    String(Option<Box<Attributes>>, Option<Box<Compressed<'static>>>),
     /// The changes that add all elements.
     Collection(CollectionType),
 }
-
-/// The compressed form of a string. Restored plain, it would take more memory than its deletion has freed.
-type SavedBlock = (Arc<Dictionary>, Effort, Vec<u8>);
 
 impl UndoLog {
     /// Records the next command, in about `bytes_max` more memory.
@@ -235,17 +232,14 @@ impl UndoLog {
             Whole::Collection(collection.kind())
         } else {
             self.save_bytes(&[], item, 0..item.value().len());
-            let block = item.value().compressed().map(|one| {
-                Box::new((
-                    Arc::clone(one.dictionary),
-                    one.effort,
-                    one.block.into_owned(),
-                ))
-            });
-            self.bytes_count += block.as_ref().map_or(0, |block| block.2.len());
+            let compressed = item
+                .value()
+                .compressed()
+                .map(|one| Box::new(one.into_owned()));
+            self.bytes_count += compressed.as_ref().map_or(0, |one| one.block.len());
             Whole::String(
                 item.has_attributes().then(|| Box::new(item.attributes())),
-                block,
+                compressed,
             )
         });
     }

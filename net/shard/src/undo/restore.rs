@@ -1,6 +1,6 @@
 //! Puts back what the undo log has saved. These are ordinary writes, so replicas, snapshots and waiters follow them.
 
-use fulmar_engine::{Attributes, Compressed, Key};
+use fulmar_engine::{Attributes, Key};
 use fulmar_protocol::CommandError;
 
 use super::{Edits, Record, Whole};
@@ -41,19 +41,11 @@ impl Shard {
         match record.whole.and_then(|whole| Some((whole, pieces.next()?))) {
             None => {}
             Some((Whole::Missing, _)) => _ = entry.delete(),
-            Some((Whole::String(attributes, block), piece)) => {
+            Some((Whole::String(attributes, compressed), piece)) => {
                 let attributes = attributes.map_or(Attributes::NONE, |all| *all);
                 entry.store_item(Content::Bytes(piece), (expiry, attributes), EVENT)?;
-                if let Some((dictionary, effort, block)) = block.as_deref() {
-                    self.cache.adopt_compressed(
-                        &key,
-                        &Compressed {
-                            dictionary,
-                            effort: *effort,
-                            len: piece.len(),
-                            block: block.into(),
-                        },
-                    );
+                if let Some(compressed) = compressed {
+                    self.cache.adopt_compressed(&key, &compressed);
                 }
             }
             Some((Whole::Collection(kind), piece)) => {
