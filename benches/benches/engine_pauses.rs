@@ -11,7 +11,7 @@ use std::thread;
 
 use fulmar_benches::{HASHER, VALUE, empty, items_count, key_bytes, key_of, with_key};
 use fulmar_engine::{
-    Cache, CollectionType, Config, Direction, Expiry, Key, Populate, Progress, Time,
+    Cache, CollectionType, Config, Direction, Expiry, Key, Populate, Progress, ShareId, Time,
     VALUE_BYTES_MAX,
 };
 use rand::rngs::SmallRng;
@@ -150,7 +150,7 @@ fn on_long_values(rounds: &mut Rounds, long_bytes: usize) {
     let mut push = rounds.begin("chain_push, 16 KiB");
     let mut commit = rounds.begin("set_chain over a 500 MiB value");
     for round in 0..6 {
-        let mut chain = cache.chain_begin(0);
+        let mut chain = cache.chain_begin(ShareId::DEFAULT, 0);
         for _ in 0..long_bytes / PIECE_BYTES {
             push.time(|| cache.chain_push(&mut chain, &piece))
                 .expect("fits");

@@ -15,6 +15,7 @@ mod plan;
 #[cfg(test)]
 mod reference;
 mod settings;
+mod share;
 mod size;
 mod tool;
 mod top;
@@ -71,6 +72,9 @@ enum Command {
     },
     /// Delete the keys of all nodes that match a pattern.
     Drop(drop::Arguments),
+    /// Divide the memory between applications.
+    #[command(subcommand)]
+    Share(share::Action),
     /// Show traffic, memory, prefixes and nodes live.
     Top(top::Arguments),
     /// Estimate how many nodes a workload needs.
@@ -133,6 +137,7 @@ fn main() -> ExitCode {
         Some(Command::Convert { file }) => {
             return tool::exit_code(settings::redis_conf::convert(&file));
         }
+        Some(Command::Share(action)) => return tool::exit_code(action.run()),
         Some(Command::Drop(arguments)) => return tool::exit_code(arguments.run()),
         Some(Command::Top(arguments)) => return tool::exit_code(arguments.run()),
         Some(Command::Plan(arguments)) => return plan::run(&arguments),

@@ -190,6 +190,15 @@ pub(crate) struct Settings {
     /// Which keys to evict when memory is full [default: lru]
     #[arg(long, value_name = "POLICY", env = "FULMAR_EVICTION")]
     eviction: Option<EvictionPolicy>,
+    /// A share of the memory, as SHARE SET takes it: 'shop PREFIX shop: MIN 30%'; may be repeated, or separated by semicolons
+    #[arg(
+        long,
+        value_name = "RULE",
+        env = "FULMAR_SHARES",
+        value_delimiter = ';',
+        alias = "share"
+    )]
+    shares: Option<Vec<String>>,
     /// Compress strings with dictionaries that are learnt from them [default: auto]
     #[arg(long, value_name = "WHEN", env = "FULMAR_COMPRESSION")]
     compression: Option<choices::Compression>,

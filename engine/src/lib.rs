@@ -1,7 +1,7 @@
 //! Fulmar's storage engine: a single-owner cache of byte strings and collections, with exact LRU (or S3-FIFO) and TTL.
 //!
-//! It is one core's memory: no thread, no lock, no atomic, no clock, no socket. `now` comes in
-//! as an argument, and every result is a function of the calls before.
+//! It is one core's memory: no thread, no lock, no clock, no socket. `now` comes in as an argument. Of other caches it knows
+//! only a common [`Supply`] of memory, and the [`Usage`] of each share.
 //!
 //! ```text
 //!           Key (bytes, range, hash)
@@ -11,7 +11,7 @@
 //!             |      v
 //!             +--> Slab         handle -> chunk in a 64 KiB page of one arena
 //!             |      header | extensions | key | value       (or segments of a long value, or a tree)
-//!             +--> Lists        the order in which items go, per slab class, links in the headers
+//!             +--> Lists        the order in which items go, per bin (share and slab class), links in the headers
 //!             +--> Wheel        deadlines, links inside the TTL extension
 //! ```
 //!
@@ -22,8 +22,9 @@
 //!    wheel once if it has a deadline.
 //! 3. Resident pages, index, wheel, side tables and reserved bytes together stay at or below
 //!    `Config::memory_bytes_max`.
-//! 4. Of one class, exactly the least recently used items go when the class evicts for itself, unless
+//! 4. Of one bin, exactly the least recently used items go when the bin evicts for itself, unless
 //!    `Config::eviction` says otherwise.
+//! 5. A share that has at most its minimum loses items only to its own writes.
 //!
 //! `Cache::check_integrity` proves 1 and 2 and the counters of 3.
 //!
@@ -55,6 +56,7 @@ mod prefetch;
 #[doc(hidden)]
 pub mod probe;
 mod shadows;
+mod shares;
 pub mod short;
 mod slab;
 mod stats;
@@ -77,8 +79,9 @@ pub use item::{Item, ItemValue, Parts};
 pub use key::{Database, Key, KeyHasher};
 pub use limits::{DATABASES_COUNT_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub use shadows::{Comparison, Shadows};
+pub use shares::{Share, ShareId, ShareSet, Shares, Usage};
 pub use slab::{Populate, Span};
-pub use stats::Stats;
+pub use stats::{ShareStats, Stats};
 pub use time::{Expiry, Time};
 pub use vector::vectorized;
 

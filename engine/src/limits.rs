@@ -35,6 +35,15 @@ pub const DICTIONARY_BYTES_MAX: usize = 64 * 1024;
 /// Most dictionaries that the items of a cache use at a time.
 pub const DICTIONARIES_MAX: usize = 31;
 
+/// Most shares, including the default one.
+pub const SHARES_MAX: usize = 16;
+
+/// Items of other shares that one eviction passes over, while they wait to be moved after a change of the shares.
+pub const STRAYS_PASSED_MAX: usize = 4096;
+
+/// The same for all evictions between two ticks.
+pub const STRAYS_PASSED_PER_TICK: usize = 32 * STRAYS_PASSED_MAX;
+
 /// Bytes of a tree's node.
 pub const NODE_BYTES: usize = 1024;
 
@@ -70,6 +79,9 @@ pub const DONORS_PER_LOOK_MAX: usize = 4;
 
 /// When no other class had older items, a class looks for a page again after this many evictions.
 pub const EVICTIONS_PER_LOOK: u8 = 64;
+
+/// What one such search has seen holds for all classes during this many evictions.
+pub const EVICTIONS_PER_SEARCH: u64 = 128;
 
 /// Chunks that one call empties in a page that is needed now. Emptying a chunk moves its content and may
 /// evict one item.

@@ -82,3 +82,32 @@ impl Stats {
         };
     }
 }
+
+/// The same for one share.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShareStats {
+    /// Items held.
+    pub items: u64,
+    /// The memory of its pages.
+    pub bytes: u64,
+    /// See [`Stats::hits`].
+    pub hits: u64,
+    /// See [`Stats::misses`].
+    pub misses: u64,
+    /// An estimate of the misses that would have been hits with twice the items.
+    pub near_misses: u64,
+    /// See [`Stats::evicted`].
+    pub evicted: u64,
+}
+
+impl ShareStats {
+    /// Adds those of another cache.
+    pub fn add(&mut self, other: &Self) {
+        self.items += other.items;
+        self.bytes += other.bytes;
+        self.hits += other.hits;
+        self.misses += other.misses;
+        self.near_misses += other.near_misses;
+        self.evicted += other.evicted;
+    }
+}

@@ -4,7 +4,7 @@
 ///
 /// An item is expired iff `now >= deadline`. Callers should pass a `now` that never goes back. If it does, no
 /// expired item comes back; they are only reclaimed later.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Time(pub u64);
 
 impl Time {

@@ -270,7 +270,7 @@ mod tests {
 
     fn add(slab: &mut Slab, wheel: &mut Wheel, deadline_ms: u64) -> Handle {
         let class = ClassId::fitting(32).expect("small");
-        let handle = slab.allocate(class).expect("room");
+        let handle = slab.allocate(class.into()).expect("room");
         let meta = Meta::item(0, 0, wheel.form(Some(Time(deadline_ms))).flag());
         slab.set_meta(handle, meta);
         Extensions::set_deadline_ms(slab, handle, meta, deadline_ms);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use fulmar_engine::{
     Cache, Collection, CollectionType, Config, Direction, Editor, Eviction, Expiry, FieldDeadline,
-    Key, KeyHasher, Progress, Put, StoreError, Time,
+    Key, KeyHasher, Progress, Put, ShareId, StoreError, Time,
 };
 
 const HASHER: KeyHasher = KeyHasher::new([1, 2, 3, 4]);
@@ -339,7 +339,7 @@ impl World {
         flushes: bool,
     ) {
         let (cache, mut model) = (&mut self.cache, Model::default());
-        let mut draft = cache.draft_begin(kind_of(number));
+        let mut draft = cache.draft_begin(ShareId::DEFAULT, kind_of(number));
         let mut editor = cache.draft_editor(&mut draft).expect("it is new");
         (0..count).all(|_| model.change(&mut editor, maker, shape));
         if flushes {

@@ -10,7 +10,7 @@ use std::collections::{HashMap, HashSet};
 
 use fulmar_engine::{
     Attributes, Cache, Chain, Config, Database, Eviction, Expiry, IncrError, Key, KeyHasher, Lease,
-    StoreError, Time, Version,
+    ShareId, StoreError, Time, Version,
 };
 
 const VALUE_BYTES_MAX: usize = 200_000;
@@ -234,7 +234,8 @@ impl Pair {
                 }
             }
             11 if self.chains.len() < PINS_MAX => {
-                self.chains.push((self.cache.chain_begin(0), Vec::new()));
+                self.chains
+                    .push((self.cache.chain_begin(ShareId::DEFAULT, 0), Vec::new()));
             }
             11..=13 => {
                 let part = content(seed, input.length());

@@ -55,7 +55,13 @@ fn place(spec: &CommandSpec) -> &'static str {
         spec.blocks.is_some() && spec.name.contains("pop") && matches!(spec.keys, Keys::One(_));
     match spec.keys {
         _ if is_pop || spec.name == "watch" => "any keys",
-        _ if matches!(spec.name, "delmatch" | "prefixes" | "overview" | "mcdump") => "all nodes",
+        _ if matches!(
+            spec.name,
+            "delmatch" | "prefixes" | "overview" | "mcdump" | "share|set" | "share|del"
+        ) =>
+        {
+            "all nodes"
+        }
         _ if matches!(spec.name, "swapdb" | "move") => "never",
         _ if spec.scope == Scope::Script => "one node",
         Keys::None => "here",

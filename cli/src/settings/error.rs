@@ -28,6 +28,8 @@ pub(crate) enum SettingsError {
     NoRedisConf(PathBuf),
     #[error("--cpus {0}: expected numbers and ranges, such as 0,2-5")]
     CpuList(String),
+    #[error("--shares: {0}")]
+    Shares(String),
     #[error("--cpus: CPU {cpu} is not among those this process may use: {allowed:?}")]
     CpuForbidden { cpu: usize, allowed: Vec<usize> },
     #[error("--unix-socket-perm needs --unix-socket or --memcached-unix-socket")]

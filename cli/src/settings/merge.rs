@@ -44,6 +44,7 @@ impl Settings {
             dispatch: self.dispatch.or(file.dispatch),
             io: self.io.or(file.io),
             eviction: self.eviction.or(file.eviction),
+            shares: self.shares.or(file.shares),
             compression: self.compression.or(file.compression),
             compression_exempt: self.compression_exempt.or(file.compression_exempt),
             snapshot_dir: self.snapshot_dir.or(file.snapshot_dir),

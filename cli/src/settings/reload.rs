@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use fulmar_server::{ConfigChange, Eviction, LogLevel, Password, Tuner};
+use fulmar_server::{ConfigChange, Eviction, LogLevel, Password, ShareRule, Tuner};
 use serde_json::{Map, Value};
 
 use super::parameters::PARAMETERS;
@@ -22,11 +22,13 @@ pub(super) struct Tunable {
     /// `None`: the machine's limit, which is detected only at startup.
     pub(super) memory_max: Option<Size>,
     pub(super) eviction: Eviction,
+    pub(super) shares: Vec<ShareRule>,
     pub(super) parameters: BTreeMap<&'static str, ConfigChange>,
 }
 
 /// The names of the tunable settings in the file.
-const TUNABLE: [&str; 9] = [
+const TUNABLE: [&str; 10] = [
+    "shares",
     "maxclients",
     "hot_key_rps",
     "hot_copy_ms",
@@ -84,7 +86,7 @@ impl Reloader {
             }
         };
         let before = mem::replace(&mut self.tunable, tunable);
-        let changes = apply(&before, &self.tunable, server);
+        let changes = apply(&before, &mut self.tunable, server);
         if changes.is_empty() {
             tracing::info!("configuration read again: nothing to change");
         } else {
@@ -111,7 +113,7 @@ impl Reloader {
 }
 
 /// Applies the changes, and returns them as text.
-fn apply(before: &Tunable, now: &Tunable, server: &Tuner) -> Vec<String> {
+fn apply(before: &Tunable, now: &mut Tunable, server: &Tuner) -> Vec<String> {
     let mut changes = Vec::new();
     if before.clients_max != now.clients_max {
         let fitting = server.set_clients_max(now.clients_max);
@@ -153,6 +155,16 @@ fn apply(before: &Tunable, now: &Tunable, server: &Tuner) -> Vec<String> {
         server.set_eviction(now.eviction);
         let (before, now) = (before.eviction.name(), now.eviction.name());
         changes.push(format!("eviction {before} -> {now}"));
+    }
+    if before.shares != now.shares {
+        changes.push(match server.set_shares(&now.shares) {
+            Ok(()) => "shares".into(),
+            Err(reason) => {
+                // The next reload tries them again.
+                now.shares.clone_from(&before.shares);
+                format!("shares were not applied: {reason}")
+            }
+        });
     }
     for (&key, change) in &now.parameters {
         if before.parameters.get(key) != Some(change) {

@@ -58,6 +58,7 @@ impl Settings {
             log_level: _,
             password,
             eviction,
+            shares,
             memory_max: _,
             parameters,
         } = settings.tunable()?;
@@ -76,7 +77,7 @@ impl Settings {
         let client_buffer = settings.client_output_buffer_limit;
         let client_buffer = client_buffer.unwrap_or(Size(memory_bytes_max / CLIENT_BUFFER_DIVISOR));
         let return_after = settings.return_memory_after.unwrap_or(RETURN_MEMORY_AFTER);
-        Ok(Config {
+        let config = Config {
             bind: settings.bind(),
             port: settings.resp_port(),
             sentinel_port: settings.sentinel_port.filter(|&port| port != 0),
@@ -127,9 +128,12 @@ impl Settings {
             hot_copy_ms,
             eviction,
             parameters: parameters.into_values().collect(),
+            shares,
             file: None,
             log: None,
-        })
+        };
+        config.check_shares().map_err(SettingsError::Shares)?;
+        Ok(config)
     }
 
     /// The path of the configuration file, absolute.
@@ -201,7 +205,18 @@ impl Settings {
         if hot_copy_ms > HOT_COPY_MS_MAX {
             return Err(SettingsError::HotCopyMs(hot_copy_ms));
         }
+        let rules = self
+            .shares
+            .iter()
+            .flatten()
+            .map(|rule| rule.trim())
+            .filter(|rule| !rule.is_empty());
+        let rules = rules.map(|rule| {
+            rule.parse()
+                .map_err(|reason| SettingsError::Shares(format!("in {rule:?}: {reason}")))
+        });
         Ok(Tunable {
+            shares: rules.collect::<Result<_, _>>()?,
             clients_max,
             hot_key_rps: self.hot_key_rps.unwrap_or(HOT_KEY_RPS),
             hot_copy_ms,

@@ -19,7 +19,7 @@ const CHARTS: [Column; 5] = [
 
 /// Each with its title and field.
 #[rustfmt::skip]
-const TABLES: [(&str, &str, &[Column]); 6] = [
+const TABLES: [(&str, &str, &[Column]); 7] = [
     ("Prefixes", "prefixes", &[
         ("prefix", "prefix", text), ("memory", "bytes", bytes), ("saved", "saved_bytes", bytes), ("keys", "keys", count), ("TTL", "ttl_share", percent),
         ("reads/s", "reads", count), ("hits", "hit_ratio", percent), ("writes/s", "writes", count), ("evicted/s", "evictions", count),
@@ -31,6 +31,10 @@ const TABLES: [(&str, &str, &[Column]); 6] = [
     ("Nodes", "members", &[
         ("node", "title", text), ("primary", "primaries", text), ("replica", "replicas", text), ("receives", "learners", text),
         ("memory", "used_bytes", bytes), ("req/s", "requests", count), ("lag ms", "lag_ms", text),
+    ]),
+    ("Shares", "shares", &[
+        ("share", "name", text), ("memory", "bytes", bytes), ("min", "min_bytes", bytes), ("max", "max_bytes", bytes), ("keys", "keys", count),
+        ("hits", "hit_ratio", percent), ("with 2x", "doubled_hit_ratio", percent), ("evict/s", "evictions", count),
     ]),
 ];
 const COLUMN_WIDTH: u16 = 9;

@@ -11,6 +11,7 @@
 //! then eviction empties whole ones. A cache with a [`Supply`] first tries to raise its limit.
 
 use crate::cache::Cache;
+use crate::cache::shares::Ledger;
 use crate::config::{Config, ConfigError, PAGES_COUNT_MIN};
 use crate::eviction::Eviction;
 use crate::ghost::Ghost;
@@ -19,7 +20,7 @@ use crate::limits::{
     EVACUATED_CHUNKS_MAX, PAGE_BYTES, PAGES_PER_RESERVED, RESERVED_PAGES_MAX, RETURNED_PAGES_MAX,
 };
 use crate::order::{Lists, Queues};
-use crate::slab::{ClassId, Handle, PAGE_TABLE_ENTRY_BYTES};
+use crate::slab::{BINS_BYTES, Bin, Handle, PAGE_TABLE_ENTRY_BYTES};
 use crate::time::Time;
 use crate::wheel::Wheel;
 
@@ -30,6 +31,9 @@ pub trait Supply: Send {
 
     /// How much is free.
     fn free_bytes(&self) -> usize;
+
+    /// Whether the cache's present writes may use the reserves of shares.
+    fn has_claim(&self) -> bool;
 }
 
 /// Why a cache asks for memory.
@@ -39,6 +43,10 @@ pub enum Need {
     Growth,
     /// It has nothing left to evict, and a write would fail.
     LastResort,
+    /// The same for a share that can evict all of its items, and so gives the memory back when it is asked to.
+    Loan,
+    /// The same for a share below its minimum.
+    Minimum,
 }
 
 /// A cache asks for this fraction of its limit at a time, and at least for some pages.
@@ -177,6 +185,18 @@ impl Cache {
             + self.compression.bytes
     }
 
+    /// What no share can have: these tables, the index, and both reserves.
+    pub fn common_bytes(&self) -> usize {
+        let of_shares: usize = self
+            .lists
+            .shares()
+            .map(|share| self.slab.pages_of(share))
+            .sum();
+        let pages_count = self.slab.in_use_count().saturating_sub(of_shares)
+            + self.reserve_count(self.slab.resident_max());
+        pages_count * PAGE_BYTES + self.side_bytes() + self.reserved_bytes
+    }
+
     /// How far the limit can fall without an eviction: free pages beyond the reserve.
     pub fn free_bytes(&self) -> usize {
         let pages_count = self.slab.resident_max();
@@ -186,7 +206,11 @@ impl Cache {
 
     /// The same, and the free nodes of trees, which can be moved together into free pages.
     pub fn unused_bytes(&self) -> usize {
-        self.free_bytes() + self.spare_bytes_of(ClassId::NODE)
+        self.free_bytes()
+            + self
+                .node_bins()
+                .map(|bin| self.spare_bytes_of(bin))
+                .sum::<usize>()
     }
 
     /// The same, after it has freed what is left of deleted elements until `wanted` is unused.
@@ -200,21 +224,27 @@ impl Cache {
         self.unused_bytes()
     }
 
-    /// Free pages, and those that the free chunks of each class would make. O(classes).
+    /// Free pages, and those that the free chunks of each bin would make. O(bins).
     pub fn spare_bytes(&self) -> usize {
         self.free_bytes()
-            + ClassId::all()
-                .map(|class| self.spare_bytes_of(class))
+            + self
+                .lists
+                .shares()
+                .flat_map(|share| self.slab.bins_of(share))
+                .map(|bin| self.spare_bytes_of(bin))
                 .sum::<usize>()
     }
 
-    pub(super) fn spare_bytes_of(&self, class: ClassId) -> usize {
-        self.slab.free_chunks_count(class) / class.chunks_per_page() * PAGE_BYTES
+    pub(super) fn spare_bytes_of(&self, bin: Bin) -> usize {
+        self.slab.free_chunks_count(bin) / bin.chunks_per_page() * PAGE_BYTES
     }
 
     /// Bytes that are in use and would be free without the items that may go.
     pub fn evictable_bytes(&self) -> usize {
-        self.lists.pages_to_go_in_all(&self.slab) * PAGE_BYTES
+        self.lists
+            .shares()
+            .map(|share| self.borrowed_bytes(share))
+            .sum()
     }
 
     /// Whether it still holds more than its limit, because pages are being emptied.
@@ -234,7 +264,12 @@ impl Cache {
 
     /// How many bytes were used in all caches since the last use of the items that go next.
     pub fn oldest_idle_bytes(&self) -> u64 {
-        self.lists.next_idle_in_all(&self.slab)
+        self.candidates(None)
+            .evicting
+            .iter()
+            .map(|share| self.idle_bytes_of(share))
+            .max()
+            .unwrap_or(0)
     }
 
     /// How many pages fit a limit when there are no items.
@@ -251,9 +286,9 @@ impl Cache {
 
     /// Pages that are kept free: more where items stay that make no room for the index, nor for themselves.
     pub(super) fn reserve_count(&self, pages_count: usize) -> usize {
-        let pages_per_reserved = match self.lists.queues() {
-            Queues::One | Queues::Fifo => PAGES_PER_RESERVED,
-            Queues::Parted => PAGES_PER_RESERVED / 2,
+        let pages_per_reserved = match self.lists.only_queues() {
+            Some(Queues::One | Queues::Fifo) => PAGES_PER_RESERVED,
+            Some(Queues::Parted) | None => PAGES_PER_RESERVED / 2,
         };
         (pages_count / pages_per_reserved).clamp(1, RESERVED_PAGES_MAX)
     }
@@ -269,7 +304,13 @@ impl Cache {
             _ => 0,
         };
         let lists_bytes = Lists::bytes_for(config.eviction.queues());
-        size_of::<Self>() + Wheel::BYTES + lists_bytes + ghost_bytes
+        Self::tables_bytes(1) + lists_bytes + ghost_bytes
+    }
+
+    /// Those of them that don't depend on the policy.
+    pub(super) fn tables_bytes(shares_count: usize) -> usize {
+        let ledger_bytes = if shares_count > 1 { Ledger::BYTES } else { 0 };
+        size_of::<Self>() + Wheel::BYTES + shares_count * (BINS_BYTES + ledger_bytes)
     }
 
     /// Makes the resident pages fit the limit: free ones go at once, others are emptied step by step.

@@ -19,15 +19,15 @@
 //!    the value, or a flag that there was no memory to cut it.
 //! 4. Uncommitted segments are pinned: eviction can't reach them.
 
+use crate::ShareId;
 use crate::attributes::Attributes;
-use crate::cache::Cache;
-use crate::cache::Need;
 use crate::cache::write::Resolved;
+use crate::cache::{Cache, Need};
 use crate::collection::tree::give_roots;
 use crate::error::StoreError;
 use crate::item::{Extensions, Layout, Meta, Parts, SEGMENT_HEADER_BYTES, Segments, segment_after};
 use crate::key::Key;
-use crate::slab::{ClassId, Handle, Slab};
+use crate::slab::{Bin, ClassId, Handle, Slab};
 use crate::time::{Expiry, Time};
 
 /// Classes of segments while a chain grows.
@@ -56,6 +56,7 @@ pub type Rooms<'a> = [&'a mut [u8]; ROOMS_MAX];
 #[must_use = "a chain holds memory until it is committed or freed"]
 #[derive(Debug)]
 pub struct Chain {
+    pub(super) share: ShareId,
     pub(super) segments: Segments,
     /// The least length that it will have, as far as known.
     expected_len: usize,
@@ -72,13 +73,19 @@ impl Chain {
         self.segments.len
     }
 
+    /// The share whose memory it takes.
+    pub fn share(&self) -> ShareId {
+        self.share
+    }
+
     /// Whether nothing was pushed yet.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    pub(super) const fn of(segments: Segments, growth_divisor: usize) -> Self {
+    pub(super) const fn of(share: ShareId, segments: Segments, growth_divisor: usize) -> Self {
         Self {
+            share,
             segments,
             expected_len: 0,
             is_exact: false,
@@ -99,18 +106,19 @@ pub(super) enum Source<'a> {
 
 impl Cache {
     /// An empty chain, which holds no memory yet. A value whose length is given here lies in fewer pieces.
-    pub fn chain_begin(&mut self, expected_len: usize) -> Chain {
+    /// It is copied if its key turns out to be of another share.
+    pub fn chain_begin(&mut self, share: ShareId, expected_len: usize) -> Chain {
         Chain {
             expected_len,
-            ..Chain::of(Segments::NONE, GROWTH_DIVISOR)
+            ..Chain::of(share, Segments::NONE, GROWTH_DIVISOR)
         }
     }
 
     /// An empty chain that will get exactly `len` bytes.
-    pub(super) fn chain_exact(&mut self, len: usize) -> Chain {
+    pub(super) fn chain_exact(&mut self, share: ShareId, len: usize) -> Chain {
         Chain {
             is_exact: true,
-            ..self.chain_begin(len)
+            ..self.chain_begin(share, len)
         }
     }
 
@@ -218,15 +226,32 @@ impl Cache {
         Ok(())
     }
 
-    pub(super) fn chain_from(&mut self, bytes: &[u8]) -> Result<Chain, StoreError> {
-        let mut chain = self.chain_begin(bytes.len());
-        match self.extend(&mut chain, Source::Bytes(bytes), bytes.len()) {
-            Ok(()) => Ok(chain),
-            Err(error) => {
-                self.chain_free(chain);
-                Err(error)
-            }
+    pub(super) fn chain_from(&mut self, share: ShareId, bytes: &[u8]) -> Result<Chain, StoreError> {
+        let mut chain = self.chain_begin(share, bytes.len());
+        let filled = self.extend(&mut chain, Source::Bytes(bytes), bytes.len());
+        self.keep_if(filled, chain)
+    }
+
+    /// Replaces a chain by a copy in the memory of another share.
+    #[cold]
+    fn chain_moved(&mut self, share: ShareId, chain: Chain) -> Result<Chain, StoreError> {
+        let mut copy = self.chain_begin(share, chain.len());
+        let filled = self.copy_segments(&mut copy, chain.segments.first.some());
+        self.chain_free(chain);
+        self.keep_if(filled, copy)
+    }
+
+    /// Frees a chain that could not be filled.
+    fn keep_if(
+        &mut self,
+        filled: Result<(), StoreError>,
+        chain: Chain,
+    ) -> Result<Chain, StoreError> {
+        if let Err(error) = filled {
+            self.chain_free(chain);
+            return Err(error);
         }
+        Ok(chain)
     }
 
     /// Appends `count` bytes.
@@ -344,27 +369,28 @@ impl Cache {
     }
 
     /// A plain copy of an item's string.
-    pub(super) fn chain_of_item(&mut self, handle: Handle) -> Result<Chain, StoreError> {
+    pub(super) fn chain_of_item(
+        &mut self,
+        key: &Key<'_>,
+        handle: Handle,
+    ) -> Result<Chain, StoreError> {
         let meta = self.slab.meta(handle);
         self.pin_item(handle);
-        let mut chain = self.chain_begin(0);
+        let mut chain = self.chain_begin(self.share_of(key), 0);
         let copied = if let Some(plain) = self.expand(handle) {
             self.extend(&mut chain, Source::Bytes(&plain), plain.len())
         } else if meta.has(Meta::CHAIN) {
-            self.copy_segments(&mut chain, handle, meta)
+            self.copy_segments(
+                &mut chain,
+                Extensions::segments(&self.slab, handle, meta).first.some(),
+            )
         } else {
             let layout = Layout::of(&self.slab, handle, meta);
             let source = Source::Chunk(handle, layout.value_at());
             self.extend(&mut chain, source, layout.inline_len)
         };
         self.unpin_item(handle);
-        match copied {
-            Ok(()) => Ok(chain),
-            Err(error) => {
-                self.chain_free(chain);
-                Err(error)
-            }
-        }
+        self.keep_if(copied, chain)
     }
 
     /// Makes a chain the value of a key, whatever was there; counts nothing. A short one becomes
@@ -380,11 +406,16 @@ impl Cache {
         if let Some((layout, class)) = Self::inline_layout(key, chain.len(), extensions) {
             return self.commit_inline(key, chain, (&layout, class), deadline, attributes);
         }
-        let mut chain = chain;
+        let share = self.share_of(key);
+        let mut chain = if chain.share == share {
+            chain
+        } else {
+            self.chain_moved(share, chain)?
+        };
         let flags = extensions | Meta::CHAIN;
         let layout = Layout::new(key.bytes().len(), 0, flags);
         let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");
-        let handle = match self.allocate(class) {
+        let handle = match self.allocate(Bin::new(share, class)) {
             Ok(handle) => handle,
             Err(error) => {
                 self.chain_free(chain);
@@ -415,7 +446,7 @@ impl Cache {
         deadline: Option<Time>,
         attributes: &Attributes,
     ) -> Result<(), StoreError> {
-        let mut result = self.allocate(class);
+        let mut result = self.allocate(self.bin_for(key, class));
         if let Ok(handle) = result {
             self.slab.set_meta(
                 handle,
@@ -452,10 +483,8 @@ impl Cache {
     fn copy_segments(
         &mut self,
         chain: &mut Chain,
-        handle: Handle,
-        meta: Meta,
+        mut at: Option<Handle>,
     ) -> Result<(), StoreError> {
-        let mut at = self.segments(handle, meta).next();
         while let Some(segment) = at {
             let payload_bytes = self.slab.meta(segment).payload_bytes();
             self.extend(
@@ -496,10 +525,12 @@ impl Cache {
             if payload_bytes_max(class) > wanted && class != ClassId::SEGMENT_SMALL {
                 continue;
             }
-            result = self.allocate(match chain.is_exact {
-                true => class.min(piece_class(wanted, 0)),
-                false => class,
-            });
+            let class = if chain.is_exact {
+                class.min(piece_class(wanted, 0))
+            } else {
+                class
+            };
+            result = self.allocate(Bin::new(chain.share, class));
             if result.is_ok() {
                 break;
             }
@@ -510,7 +541,7 @@ impl Cache {
         // Start now, so that the next page is empty by the time that this one is full.
         if self.evacuation.is_none() && !self.slab.has_free_page() && !self.grow_limit(Need::Growth)
         {
-            self.look_for_page(self.slab.class_of(segment));
+            self.look_for_page(self.slab.bin_of(segment));
         }
         link_after(&mut self.slab, chain.segments.last, segment);
         if chain.segments.first.is_none() {
@@ -571,7 +602,7 @@ impl Cache {
                 let meta = self.slab.meta(last).without(Meta::UNCUT);
                 return self.slab.set_meta(last, meta);
             }
-            let Ok(piece) = self.allocate(class) else {
+            let Ok(piece) = self.allocate(Bin::new(chain.share, class)) else {
                 break;
             };
             let bytes = left.min(payload_bytes_max(class));

@@ -2,6 +2,7 @@
 //!
 //! A tree that no key has yet hangs under an *anchor*: a pinned item without a key, which is in no index or list.
 
+use crate::ShareId;
 use crate::cache::Cache;
 use crate::cache::editor::{Content, Editor};
 use crate::cache::write::Resolved;
@@ -11,7 +12,7 @@ use crate::error::StoreError;
 use crate::item::{Extensions, Layout, Meta, Segments};
 use crate::key::Key;
 use crate::limits::DEAD_CHUNKS_PER_STEP;
-use crate::slab::{ClassId, Handle};
+use crate::slab::{Bin, ClassId, Handle};
 use crate::time::{Expiry, Time};
 
 /// A packed collection keeps its chunk until it has shrunk by this fraction.
@@ -41,6 +42,7 @@ impl PackedCopy {
 pub struct Draft {
     content: Content,
     kind: CollectionType,
+    share: ShareId,
     flushes_count: u64,
 }
 
@@ -71,7 +73,8 @@ impl Cache {
         let deadline = old.and_then(|old| self.deadline(old));
         let (was_tree, generation) = (matches!(content, Content::Tree(_)), self.handle_generation);
         self.long_reads.watch(was_tree.then_some(key));
-        let mut editor = Editor::new(self, &mut content, kind);
+        let share = self.share_of(key);
+        let mut editor = Editor::new(self, &mut content, kind, share);
         let result = act(&mut editor);
         let (has_changed, earliest) = (editor.has_changed, editor.earliest);
         self.long_reads.watch(None);
@@ -215,9 +218,10 @@ impl Cache {
             }
             _ => {}
         }
-        let mut editor = Editor::new(self, &mut content, kind);
+        let share = self.share_of(key);
+        let mut editor = Editor::new(self, &mut content, kind, share);
         let anchor = editor.tree()?;
-        let stored = self.new_tree_item(key, deadline).and_then(|item| {
+        let stored = self.new_tree_item(share, key, deadline).and_then(|item| {
             self.move_roots(anchor, item);
             let old = self.find(key);
             self.count_write(old.is_some());
@@ -230,6 +234,7 @@ impl Cache {
     /// An item for a tree, without roots. It must be published before anything else is allocated.
     fn new_tree_item(
         &mut self,
+        share: ShareId,
         key: &Key<'_>,
         deadline: Option<Time>,
     ) -> Result<Handle, StoreError> {
@@ -237,7 +242,7 @@ impl Cache {
         let flags = self.wheel.form(deadline).flag() | Meta::CHAIN | Meta::ENCODED;
         let layout = Layout::new(key.bytes().len(), 0, flags);
         let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");
-        let item = self.allocate(class)?;
+        let item = self.allocate(Bin::new(share, class))?;
         let meta = Meta::item(layout.key_len, ClassId::NODE.index(), flags);
         self.slab.set_meta(item, meta);
         layout.write_key(&mut self.slab, item, key.bytes());
@@ -253,7 +258,7 @@ impl Cache {
     }
 
     /// Gives the tree of `from` and its deadline to another key, and deletes `from`. O(1). False, and nothing has
-    /// changed, if `from` has no tree.
+    /// changed, if `from` has no tree or is of another share.
     pub fn rename_tree(
         &mut self,
         from: &Key<'_>,
@@ -263,13 +268,16 @@ impl Cache {
         self.check_lengths(to, 0)?;
         self.find_or_expire(to, now);
         let found = self.find_or_expire(from, now);
-        let Some(source) = found.filter(|&item| self.slab.meta(item).is_tree()) else {
+        let share = self.share_of(to);
+        let Some(source) =
+            found.filter(|&item| self.slab.meta(item).is_tree() && self.share_of(from) == share)
+        else {
             return Ok(false);
         };
         let deadline = self.deadline(source);
         self.pin_chunk(source);
         // The roots move last, since an item that finds no room in the index is freed.
-        let published = (self.new_tree_item(to, deadline))
+        let published = (self.new_tree_item(share, to, deadline))
             .and_then(|item| self.publish(to, item, self.find(to), deadline));
         self.unpin(source);
         published?;
@@ -283,22 +291,24 @@ impl Cache {
     // --- drafts ---
 
     /// An empty draft, which holds no memory of the cache yet.
-    pub fn draft_begin(&mut self, kind: CollectionType) -> Draft {
+    pub fn draft_begin(&mut self, share: ShareId, kind: CollectionType) -> Draft {
         let mut buffer = PackedBuffer::default();
         buffer.begin(kind, self.stamps_collections);
         Draft {
             content: Content::Packed(buffer),
             kind,
+            share,
             flushes_count: self.flushes_count,
         }
     }
 
     /// A draft that is a copy of a packed collection, of this cache or of another in its process.
-    pub fn draft_of(&mut self, mut copy: PackedCopy) -> Draft {
+    pub fn draft_of(&mut self, share: ShareId, mut copy: PackedCopy) -> Draft {
         copy.0.clear_stamp();
         Draft {
             kind: copy.0.view().kind(),
             content: Content::Packed(copy.0),
+            share,
             flushes_count: self.flushes_count,
         }
     }
@@ -307,7 +317,7 @@ impl Cache {
     pub fn draft_editor<'c>(&'c mut self, draft: &'c mut Draft) -> Option<Editor<'c>> {
         (draft.flushes_count == self.flushes_count).then(|| Editor {
             expects_order: true,
-            ..Editor::new(self, &mut draft.content, draft.kind)
+            ..Editor::new(self, &mut draft.content, draft.kind, draft.share)
         })
     }
 
@@ -327,6 +337,9 @@ impl Cache {
         };
         if let (Ok(()), Resolved::Deadline(deadline)) = (checked, self.resolve(expiry, old)) {
             let earliest = self.view(&draft.content).earliest();
+            if draft.share != self.share_of(key) {
+                self.begin_relocation();
+            }
             self.store_content(key, draft.content, deadline)?;
             self.start_field_timer(key, earliest);
             return Ok(());
@@ -348,8 +361,8 @@ impl Cache {
         }
     }
 
-    pub(super) fn new_anchor(&mut self) -> Result<Handle, StoreError> {
-        let anchor = self.new_tree_item(&Key::new(b"", 0, 0), None)?;
+    pub(super) fn new_anchor(&mut self, share: ShareId) -> Result<Handle, StoreError> {
+        let anchor = self.new_tree_item(share, &Key::new(b"", 0, 0), None)?;
         self.slab
             .set_meta(anchor, self.slab.meta(anchor).into_zombie());
         self.pin_chunk(anchor);
@@ -387,6 +400,16 @@ impl Cache {
     #[inline]
     pub(super) fn free_some_dead(&mut self) -> bool {
         self.has_dead_trees() && self.trees.free_dead(&mut self.slab, DEAD_CHUNKS_PER_STEP)
+    }
+
+    /// The same if the next dead tree is of this share.
+    pub(super) fn free_dead_of(&mut self, share: ShareId) -> bool {
+        self.bin_of_dead().is_some_and(|bin| bin.share == share) && self.free_some_dead()
+    }
+
+    /// The bin of the dead tree that is freed next.
+    pub(super) fn bin_of_dead(&self) -> Option<Bin> {
+        self.trees.dead.last().map(|&root| self.slab.bin_of(root))
     }
 
     /// Forgets all trees, whose chunks a flush is about to free.

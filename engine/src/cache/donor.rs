@@ -1,31 +1,34 @@
-//! Making room, the policy: which class gives up a page.
+//! Making room, the policy: which bin gives up a page.
 //!
-//! If a class has a page's worth of free chunks more than it needs, that page costs nobody an item. Otherwise
-//! the page comes from the class whose next item to be evicted is the oldest. Its age is estimated as if the
-//! page were gone already: else a class of few pages would be emptied for one old item.
+//! If a bin has a page's worth of free chunks more than it needs, that page costs nobody an item. Otherwise
+//! the page comes from the bin whose next item to be evicted is the oldest. Its age is estimated as if the
+//! page were gone already: else a bin of few pages would be emptied for one old item.
 //!
-//! Under a policy that keeps some items, a class gives up a page only if the items that may go and the free chunks
+//! Under a policy that keeps some items, a bin gives up a page only if the items that may go and the free chunks
 //! together are as many as a page has: the items that stay move there.
 //!
 //! An item's age counts from when it came to its place in its list; under LRU that is its last use. S3-FIFO
 //! has two kinds of list, which age at different speeds, so only lists of one kind are compared. It is the
-//! kind from which a single S3-FIFO over the whole memory would evict: first lists if all of them together
-//! have more than their share of the memory, else main lists. So a class that is only scanned takes no more
-//! than that share from the others. Near the share it is the kind from which the needy class itself would
+//! kind from which a single S3-FIFO over the whole share would evict: first lists if all of them together
+//! have more than their tenth of the share, else main lists. So a bin that is only scanned takes no more
+//! than that from the others. Near the tenth it is the kind from which the needy bin itself would
 //! evict, so that pages don't move back and forth.
 
 use std::cmp::Reverse;
 
-use crate::cache::s3_fifo::FIRST_SHARE;
+use crate::cache::s3_fifo::FIRST_DIVISOR;
 use crate::order::{ListId, ListKind, Lists, Queues};
-use crate::slab::{CLASSES_COUNT, ClassId, Slab};
+use crate::shares::{ShareId, ShareSet};
+use crate::slab::{Bin, ClassId, Slab};
 
-/// A class may keep this fraction of its chunks free, and a page's worth.
-const FREE_SHARE: usize = 16;
-/// First lists count as long, or short, if they differ from their share by more than this fraction of it.
-const SHARE_TOLERANCE: usize = 5;
+/// A bin may keep this fraction of its chunks free, and a page's worth.
+const FREE_DIVISOR: usize = 16;
+/// Of more than twice so many donors only the best are tried.
+const DONORS_MAX: usize = 56;
+/// First lists count as long, or short, if they differ from their tenth by more than this fraction of it.
+const TOLERANCE: usize = 5;
 
-/// A class that can give up a page.
+/// A bin that can give up a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Donor {
     /// The page is looked for at this list's tail.
@@ -34,7 +37,7 @@ pub(super) struct Donor {
     pub(super) has_spare: bool,
 }
 
-/// In which order classes should give up pages, best last.
+/// In which order bins should give up pages, best last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank(u64);
 
@@ -42,7 +45,7 @@ impl Rank {
     const SPARE: Self = Self(u64::MAX);
     const OF_KIND: u64 = 1 << 63;
 
-    /// A class whose next item to be evicted has this age, once the class has a page less.
+    /// A bin whose next item to be evicted has this age, once the bin has a page less.
     fn idle(uses: u64) -> Self {
         Self(uses | Self::OF_KIND)
     }
@@ -53,143 +56,262 @@ impl Rank {
     }
 }
 
-/// Classes with items or free chunks, in the order in which they should give up a page.
-pub(super) fn by_preference(lists: &Lists, slab: &Slab) -> impl Iterator<Item = Donor> + use<> {
-    let kind = kind_to_lose(lists).unwrap_or(ListKind::First);
-    let free_share = match lists.queues() {
-        Queues::One | Queues::Fifo => FREE_SHARE,
-        // A class is left without free chunks rather than that nothing can be written.
-        Queues::Parted => usize::MAX,
-    };
-    ranked(lists, slab, kind, free_share, Rank(0))
+/// The shares among which a page is looked for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Candidates {
+    /// These may lose free chunks,
+    pub(super) all: ShareSet,
+    /// and these items.
+    pub(super) evicting: ShareSet,
 }
 
-/// The classes that should give up a page for `needy`, best first. None if the others' items are as old or
-/// younger: then `needy` evicts its own.
-pub(super) fn for_class(
+impl Candidates {
+    pub(super) fn only(share: ShareId) -> Self {
+        let only = ShareSet::EMPTY.with(share);
+        Self {
+            all: only,
+            evicting: only,
+        }
+    }
+}
+
+/// How the items of a share are compared.
+#[derive(Clone, Copy)]
+struct Measure {
+    /// Of the lists that are to lose items.
+    kind: ListKind,
+    /// Their ages count so many times, since S3-FIFO's first lists turn over faster than the lists of other shares.
+    factor: u64,
+}
+
+impl Measure {
+    /// `near` is the kind if none is clearly too long. O(classes).
+    fn of(lists: &Lists, share: ShareId, near: ListKind) -> Self {
+        if lists.queues(share) != Queues::Fifo {
+            return Self {
+                kind: ListKind::First,
+                factor: 1,
+            };
+        }
+        let (mut first_bytes, mut all_bytes) = (0, 0);
+        for bin in Bin::all_of(share) {
+            let bytes = |kind| lists.count(ListId::new(bin, kind)) * bin.chunk_bytes();
+            first_bytes += bytes(ListKind::First);
+            all_bytes += bytes(ListKind::First) + bytes(ListKind::Main);
+        }
+        match is_long(first_bytes, all_bytes)
+            || near == ListKind::First && !is_short(first_bytes, all_bytes)
+        {
+            true => Self {
+                kind: ListKind::First,
+                factor: all_bytes.checked_div(first_bytes).unwrap_or(1) as u64,
+            },
+            false => Self {
+                kind: ListKind::Main,
+                factor: 1,
+            },
+        }
+    }
+
+    /// `None` if the bin has no page to give by evicting.
+    fn rank(self, lists: &Lists, slab: &Slab, bin: Bin) -> Option<(Rank, ListId)> {
+        let (list, is_of_kind) = eviction_list(lists, bin, self.kind);
+        let count = lists.count(list);
+        (count > 0 && can_lose_a_page(lists, slab, bin, count)).then(|| {
+            let idle = idle_without_a_page(lists, slab, list);
+            (
+                if is_of_kind {
+                    Rank::idle(idle * self.factor)
+                } else {
+                    Rank::idle_of_other_kind(idle)
+                },
+                list,
+            )
+        })
+    }
+}
+
+/// Bins with items or free chunks, in the order in which they should give up a page.
+pub(super) fn by_preference(
     lists: &Lists,
     slab: &Slab,
-    needy: ClassId,
+    candidates: Candidates,
 ) -> impl Iterator<Item = Donor> + use<> {
-    let kind = kind_to_lose(lists).unwrap_or_else(|| {
-        if may_lose(lists, needy, ListKind::Main) {
+    ranked(lists, slab, candidates, None).0
+}
+
+/// A bin that looks for a page.
+#[derive(Clone, Copy)]
+pub(super) struct Needy {
+    bin: Bin,
+    candidates: Candidates,
+    measure: Measure,
+    /// A donor must have a higher one.
+    rank: Rank,
+}
+
+/// What a search has seen. It spares the next bins theirs, each of which costs as much as dozens of evictions.
+#[derive(Clone, Copy)]
+pub(super) struct Findings {
+    candidates: Candidates,
+    kind: ListKind,
+    rank_max: Rank,
+}
+
+impl Needy {
+    pub(super) fn new(lists: &Lists, slab: &Slab, candidates: Candidates, bin: Bin) -> Self {
+        let near = if may_lose(lists, bin, ListKind::Main) {
             ListKind::Main
         } else {
             ListKind::First
+        };
+        let measure = Measure::of(lists, bin.share, near);
+        let idle_max = match may_lose(lists, bin, measure.kind) {
+            true => idle_with_a_page(lists, slab, ListId::new(bin, measure.kind)),
+            false => 0,
+        };
+        Self {
+            bin,
+            candidates,
+            measure,
+            rank: Rank::idle(idle_max * measure.factor),
         }
-    });
-    let idle_max = if may_lose(lists, needy, kind) {
-        idle_with_a_page(lists, slab, ListId::new(needy, kind))
-    } else {
-        0
-    };
-    ranked(
-        lists,
-        slab,
-        kind,
-        FREE_SHARE,
-        Rank::idle(idle_max.saturating_add(1)),
-    )
-    .filter(move |donor| donor.list.class() != needy)
+    }
+
+    /// Whether an earlier search would have found no donor for it.
+    pub(super) fn is_hopeless(&self, findings: Findings) -> bool {
+        (self.candidates, self.measure.kind) == (findings.candidates, findings.kind)
+            && self.rank > findings.rank_max.max(Rank::idle(0))
+    }
+
+    /// The bins that should give up a page for it, best first. None if the others' items are as old or younger: then it evicts
+    /// its own.
+    pub(super) fn search(
+        self,
+        lists: &Lists,
+        slab: &Slab,
+    ) -> (impl Iterator<Item = Donor> + use<>, Findings) {
+        let (donors, rank_max) = ranked(lists, slab, self.candidates, Some(self));
+        (
+            donors,
+            Findings {
+                candidates: self.candidates,
+                kind: self.measure.kind,
+                rank_max,
+            },
+        )
+    }
 }
 
+/// The donors, and the highest rank of any bin.
 fn ranked(
     lists: &Lists,
     slab: &Slab,
-    kind: ListKind,
-    free_share: usize,
-    rank_min: Rank,
-) -> impl Iterator<Item = Donor> + use<> {
-    let mut donors = [(Rank::SPARE, ListId::new(ClassId::SEGMENT_LARGE, kind)); CLASSES_COUNT];
-    let mut count = 0;
-    for class in ClassId::all() {
-        let (list, is_of_kind) = eviction_list(lists, class, kind);
-        let rank = match lists.count(list) {
-            _ if has_spare(slab, class, free_share) => Rank::SPARE,
-            0 => continue,
-            count if !can_lose_a_page(lists, slab, class, count) => continue,
-            _ if is_of_kind => Rank::idle(idle_without_a_page(lists, slab, list)),
-            _ => Rank::idle_of_other_kind(idle_without_a_page(lists, slab, list)),
+    candidates: Candidates,
+    needy: Option<Needy>,
+) -> (impl Iterator<Item = Donor> + use<>, Rank) {
+    let mut donors = [(
+        Rank::SPARE,
+        ListId::new(ClassId::NODE.into(), ListKind::First),
+    ); 2 * DONORS_MAX];
+    let sort = |donors: &mut [(Rank, ListId)]| {
+        donors.sort_unstable_by_key(|&(rank, list)| Reverse((rank, list.bin())));
+    };
+    let (mut count, mut rank_max) = (0, Rank(0));
+    for share in candidates
+        .all
+        .iter()
+        .filter(|&share| slab.pages_of(share) > 0)
+    {
+        let measure = candidates.evicting.contains(share).then(|| match needy {
+            Some(needy) if needy.bin.share == share => needy.measure,
+            _ => Measure::of(lists, share, ListKind::First),
+        });
+        // A bin is left without free chunks rather than that nothing can be written.
+        let free_divisor = if needy.is_none() && lists.queues(share) == Queues::Parted {
+            usize::MAX
+        } else {
+            FREE_DIVISOR
         };
-        donors[count] = (rank, list);
-        count += usize::from(rank >= rank_min);
+        for bin in slab.bins_of(share) {
+            let found = match has_spare(slab, bin, free_divisor) {
+                true => Some((Rank::SPARE, ListId::new(bin, ListKind::First))),
+                false => measure.and_then(|measure| measure.rank(lists, slab, bin)),
+            };
+            rank_max = found.map_or(rank_max, |(rank, _)| rank.max(rank_max));
+            if let Some(found) = found.filter(|&(rank, _)| {
+                needy.is_none_or(|needy| rank > needy.rank && bin != needy.bin)
+            }) {
+                if count == donors.len() {
+                    sort(&mut donors);
+                    count = DONORS_MAX;
+                }
+                donors[count] = found;
+                count += 1;
+            }
+        }
     }
-    donors[..count].sort_unstable_by_key(|&(rank, list)| Reverse((rank, list.class())));
-    donors.into_iter().take(count).map(|(rank, list)| {
-        let has_spare = rank == Rank::SPARE;
-        Donor { list, has_spare }
-    })
+    sort(&mut donors[..count]);
+    let donor = |(rank, list)| Donor {
+        list,
+        has_spare: rank == Rank::SPARE,
+    };
+    (donors.into_iter().take(count).map(donor), rank_max)
 }
 
-/// The kind of list that is too long for the whole; `None` if none clearly is. O(classes).
-fn kind_to_lose(lists: &Lists) -> Option<ListKind> {
-    if lists.queues() != Queues::Fifo {
-        return Some(ListKind::First);
-    }
-    let (mut first_bytes, mut all_bytes) = (0, 0);
-    for class in ClassId::all() {
-        let bytes = |kind| lists.count(ListId::new(class, kind)) * class.chunk_bytes();
-        first_bytes += bytes(ListKind::First);
-        all_bytes += bytes(ListKind::First) + bytes(ListKind::Main);
-    }
-    if is_long(first_bytes, all_bytes) {
-        Some(ListKind::First)
-    } else if is_short(first_bytes, all_bytes) {
-        Some(ListKind::Main)
-    } else {
-        None
-    }
-}
-
-/// Whether a class would evict from this kind of list next, or nearly so.
-fn may_lose(lists: &Lists, class: ClassId, kind: ListKind) -> bool {
-    let first = lists.count(ListId::new(class, ListKind::First));
-    let main = lists.count(ListId::new(class, ListKind::Main));
+/// Whether a bin would evict from this kind of list next, or nearly so.
+fn may_lose(lists: &Lists, bin: Bin, kind: ListKind) -> bool {
+    let first = lists.count(ListId::new(bin, ListKind::First));
+    let main = lists.count(ListId::new(bin, ListKind::Main));
     match kind {
         ListKind::First => first > 0 && !is_short(first, first + main),
         ListKind::Main => main > 0 && !is_long(first, first + main),
     }
 }
 
-/// The list from which a class would evict to give up a page, and whether it is of this kind and long enough
+/// The list from which a bin would evict to give up a page, and whether it is of this kind and long enough
 /// for that.
-fn eviction_list(lists: &Lists, class: ClassId, kind: ListKind) -> (ListId, bool) {
-    let of_kind = ListId::new(class, kind);
-    let other = ListId::new(class, kind.other());
+fn eviction_list(lists: &Lists, bin: Bin, kind: ListKind) -> (ListId, bool) {
+    let of_kind = ListId::new(bin, kind);
+    let other = ListId::new(bin, kind.other());
     let (count, other_count) = (lists.count(of_kind), lists.count(other));
-    let has_enough = || count >= class.chunks_per_page() || count >= other_count * FIRST_SHARE;
-    if lists.queues() != Queues::Fifo || (may_lose(lists, class, kind) && has_enough()) {
+    let has_enough = || count >= bin.chunks_per_page() || count >= other_count * FIRST_DIVISOR;
+    if lists.queues(bin.share) != Queues::Fifo || (may_lose(lists, bin, kind) && has_enough()) {
         return (of_kind, true);
     }
     (if other_count > 0 { other } else { of_kind }, false)
 }
 
 fn is_long(first: usize, all: usize) -> bool {
-    first * FIRST_SHARE * SHARE_TOLERANCE > all * (SHARE_TOLERANCE + 1)
+    first * FIRST_DIVISOR * TOLERANCE > all * (TOLERANCE + 1)
 }
 
 fn is_short(first: usize, all: usize) -> bool {
-    first * FIRST_SHARE * SHARE_TOLERANCE < all * (SHARE_TOLERANCE - 1)
+    first * FIRST_DIVISOR * TOLERANCE < all * (TOLERANCE - 1)
 }
 
-/// Whether the class has a page's worth of free chunks beyond `1 / free_share` of all its chunks.
-fn has_spare(slab: &Slab, class: ClassId, free_share: usize) -> bool {
-    let per_page = class.chunks_per_page();
-    let chunks = slab.owned_count(class) * per_page;
-    per_page > 1 && slab.free_chunks_count(class) >= per_page + chunks / free_share
+/// Whether the bin has a page's worth of free chunks beyond `1 / free_divisor` of all its chunks.
+fn has_spare(slab: &Slab, bin: Bin, free_divisor: usize) -> bool {
+    let per_page = bin.chunks_per_page();
+    let chunks = slab.owned_count(bin) * per_page;
+    per_page > 1
+        && slab
+            .free_chunks_count(bin)
+            .checked_sub(per_page)
+            .is_some_and(|beyond| beyond >= chunks / free_divisor)
 }
 
-/// Whether the class's unevictable items fit in one page less after `count` evictions. A single tree may be enough.
-fn can_lose_a_page(lists: &Lists, slab: &Slab, class: ClassId, count: usize) -> bool {
-    lists.queues() != Queues::Parted
-        || class == ClassId::NODE
-        || lists.count(ListId::new(class, ListKind::Main)) == 0
-        || count + slab.free_chunks_count(class) >= class.chunks_per_page()
+/// Whether the bin's unevictable items fit in one page less after `count` evictions. A single tree may be enough.
+fn can_lose_a_page(lists: &Lists, slab: &Slab, bin: Bin, count: usize) -> bool {
+    lists.queues(bin.share) != Queues::Parted
+        || bin.has_nodes()
+        || lists.count(ListId::new(bin, ListKind::Main)) == 0
+        || count + slab.free_chunks_count(bin) >= bin.chunks_per_page()
 }
 
-/// A lower bound of the age of a list's tail once its class has a page less.
+/// A lower bound of the age of a list's tail once its bin has a page less.
 fn idle_without_a_page(lists: &Lists, slab: &Slab, list: ListId) -> u64 {
-    let pages = lists.pages_to_go(slab, list.class()) as u64;
+    let pages = lists.pages_to_go(slab, list.bin()) as u64;
     match lists.tail_idle(list) {
         None => 0,
         Some(_) if pages <= 1 => lists.head_idle_min(list),
@@ -197,9 +319,9 @@ fn idle_without_a_page(lists: &Lists, slab: &Slab, list: ListId) -> u64 {
     }
 }
 
-/// An upper bound of the age of a list's tail once its class has a page more.
+/// An upper bound of the age of a list's tail once its bin has a page more.
 fn idle_with_a_page(lists: &Lists, slab: &Slab, list: ListId) -> u64 {
-    let pages = lists.pages_to_go(slab, list.class()).max(1) as u64;
+    let pages = lists.pages_to_go(slab, list.bin()).max(1) as u64;
     match lists.tail_idle(list) {
         None => 0,
         Some(idle) => (idle.max / pages).saturating_mul(pages + 1),

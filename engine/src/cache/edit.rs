@@ -137,7 +137,7 @@ impl Cache {
         if let Some(old) = old {
             self.pin_item(old);
         }
-        let mut result = self.allocate(class);
+        let mut result = self.allocate(self.bin_for(key, class));
         if let Ok(handle) = result {
             self.slab.set_meta(
                 handle,
@@ -181,8 +181,8 @@ impl Cache {
         }
         let attributes = self.attributes_after_edit(old);
         let mut chain = match old {
-            Some(handle) => self.chain_of_item(handle)?,
-            None => self.chain_begin(0),
+            Some(handle) => self.chain_of_item(key, handle)?,
+            None => self.chain_begin(self.share_of(key), 0),
         };
         if let Err(error) = self.write_chain_at(&mut chain, offset, bytes) {
             self.chain_free(chain);

@@ -8,14 +8,13 @@ use std::ops::Range;
 
 use crate::cache::Cache;
 use crate::cache::chain::{Chain, Source};
-use crate::collection::tree::Place;
-use crate::collection::tree::{Format, NewEntry, NodesNeeded, Tree, TreeMut};
+use crate::collection::tree::{Format, NewEntry, NodesNeeded, Place, Tree, TreeMut};
 use crate::collection::{Collection, CollectionType, FieldDeadline, Found, PackedBuffer, score_of};
 use crate::error::StoreError;
 use crate::item::Meta;
 use crate::limits::PACKED_ELEMENTS_MAX;
-use crate::probe;
-use crate::slab::{ClassId, Handle};
+use crate::slab::{Bin, ClassId, Handle};
+use crate::{ShareId, probe};
 
 /// A collection that is being changed.
 #[derive(Debug)]
@@ -30,6 +29,8 @@ pub struct Editor<'c> {
     pub(super) cache: &'c mut Cache,
     pub(super) content: &'c mut Content,
     pub(super) kind: CollectionType,
+    /// Whose memory new elements take.
+    pub(super) share: ShareId,
     pub(super) has_changed: bool,
     /// Elements are likely to come in the tree's order, as they do from a copy or a snapshot.
     pub(super) expects_order: bool,
@@ -57,11 +58,13 @@ impl<'c> Editor<'c> {
         cache: &'c mut Cache,
         content: &'c mut Content,
         kind: CollectionType,
+        share: ShareId,
     ) -> Self {
         Self {
             cache,
             content,
             kind,
+            share,
             has_changed: false,
             expects_order: false,
             highest_key: None,
@@ -369,7 +372,7 @@ impl<'c> Editor<'c> {
     pub(super) fn tree(&mut self) -> Result<Handle, StoreError> {
         let item = match self.content {
             Content::Tree(item) => return Ok(*item),
-            Content::Packed(buffer) => self.cache.unpack(buffer)?,
+            Content::Packed(buffer) => self.cache.unpack(self.share, buffer)?,
         };
         *self.content = Content::Tree(item);
         Ok(item)
@@ -384,13 +387,16 @@ impl<'c> Editor<'c> {
         mut act: impl FnMut(&mut TreeMut<'_>, &NewEntry<'_>) -> Result<(), NodesNeeded>,
     ) -> Result<(), StoreError> {
         let cache = &mut *self.cache;
-        let blob = (entry.long_parts().map(|parts| cache.blob_of(parts))).transpose()?;
+        let blob = (entry
+            .long_parts()
+            .map(|parts| cache.blob_of(self.share, parts)))
+        .transpose()?;
         entry.blob = blob.as_ref().map(|blob| blob.segments.first);
         let mut result = Ok(());
         while result.is_ok()
             && let Err(NodesNeeded(count)) = act(&mut cache.tree_mut(item), &entry)
         {
-            result = cache.reserve_nodes(count);
+            result = cache.reserve_nodes(self.share, count);
         }
         cache.free_spares();
         match (blob, result) {
@@ -458,13 +464,13 @@ impl Cache {
 
     /// A tree with the elements of a packed collection, under an item without a key.
     #[cold]
-    fn unpack(&mut self, buffer: &PackedBuffer) -> Result<Handle, StoreError> {
-        let (item, kind) = (self.new_anchor()?, buffer.view().kind());
-        let result = self.reserve_nodes(TreeMut::roots_count(kind));
+    fn unpack(&mut self, share: ShareId, buffer: &PackedBuffer) -> Result<Handle, StoreError> {
+        let (item, kind) = (self.new_anchor(share)?, buffer.view().kind());
+        let result = self.reserve_nodes(share, TreeMut::roots_count(kind));
         let result = result.and_then(|()| {
             self.tree_mut(item).begin(kind);
             let content = &mut Content::Tree(item);
-            let mut editor = Editor::new(self, content, kind);
+            let mut editor = Editor::new(self, content, kind, share);
             (buffer.view().iter().enumerate()).try_for_each(|(rank, one)| match kind {
                 CollectionType::List | CollectionType::Stream => editor.insert(rank, one.name),
                 _ => editor
@@ -479,8 +485,8 @@ impl Cache {
 
     /// An uncommitted chain of these bytes, cut to size.
     #[cold]
-    fn blob_of(&mut self, parts: [&[u8]; 2]) -> Result<Chain, StoreError> {
-        let mut chain = self.chain_exact(parts[0].len() + parts[1].len());
+    fn blob_of(&mut self, share: ShareId, parts: [&[u8]; 2]) -> Result<Chain, StoreError> {
+        let mut chain = self.chain_exact(share, parts[0].len() + parts[1].len());
         for part in parts {
             if let Err(error) = self.extend(&mut chain, Source::Bytes(part), part.len()) {
                 self.chain_free(chain);
@@ -492,10 +498,10 @@ impl Cache {
 
     /// Allocates spare nodes until there are `count`. They must be used or freed before anything else is allocated.
     #[cold]
-    fn reserve_nodes(&mut self, count: usize) -> Result<(), StoreError> {
+    fn reserve_nodes(&mut self, share: ShareId, count: usize) -> Result<(), StoreError> {
         self.free_spares();
         let result = (0..count).try_for_each(|_| {
-            let node = self.allocate(ClassId::NODE)?;
+            let node = self.allocate(Bin::new(share, ClassId::NODE))?;
             self.slab.set_meta(node, Meta::segment(0));
             self.slab.pin(node);
             self.trees.spares.push(node);

@@ -1,16 +1,17 @@
-//! Emptying a whole page, so that another class or the system can have it.
+//! Emptying a whole page, so that another bin or the system can have it.
 //!
-//! The class evicts the items whose turn it is, wherever they lie, and what else is in the page moves to the
+//! The bin evicts the items whose turn it is, wherever they lie, and what else is in the page moves to the
 //! chunks that this frees. That takes several calls, each of which looks at a bounded number of chunks.
 //! Meanwhile the page is sealed: it hands out no chunks.
 
+use crate::ShareId;
 use crate::cache::Cache;
-use crate::cache::donor::{self, Donor};
+use crate::cache::donor::{self, Candidates, Donor};
 use crate::collection::tree::{relink_blob, relink_node};
 use crate::item::{Extensions, Kind, Meta, Segments};
 use crate::limits::{CHUNKS_PER_NODE, EVACUATED_CHUNKS_MAX, EVICTION_SKIPS_MAX, PARTIAL_PAGES_MAX};
 use crate::order::{ListId, ListKind, Queues};
-use crate::slab::{ClassId, Handle};
+use crate::slab::{Bin, Handle};
 
 /// Chunks that are prefetched together.
 const BATCH: usize = 16;
@@ -22,68 +23,123 @@ pub(super) struct Evacuation {
     page: Handle,
     /// Its chunks before this place are free.
     done: usize,
-    /// The class that needs the page.
-    needy: Option<ClassId>,
+    taker: Taker,
+}
+
+/// For whom a page is emptied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Taker {
+    Anybody,
+    Bin(Bin),
+    /// The share that has it must do with a page less, even if others are free.
+    OwnShare,
 }
 
 impl Cache {
     /// Empties one page and gives it to the pool, or evicts one item if that is impossible. False if nothing
     /// can be evicted. Evicts and moves at most two pages' chunks each.
     pub(super) fn give_up_page(&mut self) -> bool {
+        self.empty_at_once(|cache| cache.evacuation.is_some() || cache.evacuate_any())
+    }
+
+    /// The same for a page of one share, whatever its minimum.
+    pub fn empty_page_of(&mut self, share: ShareId) -> bool {
+        // Its free chunks are of use again.
+        let was_sealed = self.evacuation.is_some_and(|one| {
+            self.slab.is_page_sealed(one.page) && self.slab.bin_of(one.page).share == share
+        });
+        self.stop_evacuation();
+        self.free_dead_of(share)
+            || self.empty_at_once(|cache| {
+                cache.evacuate_among(Candidates::only(share), Taker::OwnShare)
+            })
+            || was_sealed
+            || self.drop_flushed()
+    }
+
+    /// Completes the evacuation that `start` begins. False if no room was made.
+    pub(super) fn empty_at_once(&mut self, start: impl FnOnce(&mut Self) -> bool) -> bool {
         let given_up = self.stats.pages_given_up;
         let (items_count, had_dead) = (self.len(), self.has_dead_trees());
-        let mut found = self.evacuation.is_some() || self.evacuate_any();
+        let mut found = start(self);
+        let had_dead = had_dead && found;
         while self.evacuation.is_some() && self.stats.pages_given_up == given_up {
             found = self.evacuate(EVACUATED_CHUNKS_MAX);
         }
-        // If the rest of a page belongs to trees, another class may still have one to give.
+        // If the rest of a page belongs to trees, another bin may still have one to give.
         found || had_dead || self.len() < items_count
     }
 
-    /// Starts to empty a page of the class that the policy in `donor` names. If all pages that hold
+    /// Starts to empty a page of the bin that the policy in `donor` names. If all pages that hold
     /// evictable items also hold pinned ones, evicts one item instead. False if nothing can be
     /// evicted, or where some items stay whatever happens, no page can be emptied.
     pub(super) fn evacuate_any(&mut self) -> bool {
-        if self.reclaim_dead_page(None) {
-            return true;
-        }
-        let donors = donor::by_preference(&self.lists, &self.slab);
-        { donors }.any(|donor| self.start_evacuation(donor, None))
-            || self.lists.queues() != Queues::Parted
-                && ClassId::all().any(|class| self.evict_next(class))
+        self.reclaim_dead_page(Taker::Anybody)
+            || self.evacuate_among(self.candidates(None), Taker::Anybody)
+    }
+
+    fn evacuate_among(&mut self, candidates: Candidates, taker: Taker) -> bool {
+        donor::by_preference(&self.lists, &self.slab, candidates)
+            .any(|donor| self.start_evacuation(donor, taker))
+            || candidates.evicting.iter().any(|share| {
+                self.lists.queues(share) != Queues::Parted
+                    && Bin::all_of(share).any(|bin| self.evict_next(bin))
+            })
     }
 
     /// Frees some of the dead trees, and starts to empty a page of nodes if the others have room for its content. So
     /// no item is evicted for a page while they last. False if there are none.
-    pub(super) fn reclaim_dead_page(&mut self, needy: Option<ClassId>) -> bool {
-        let (class, has_some) = (ClassId::NODE, self.free_some_dead());
-        let has_spare = self.slab.free_chunks_count(class) >= class.chunks_per_page();
-        if has_some && has_spare && !self.slab.has_free_page() {
-            let list = ListId::new(class, ListKind::First);
-            self.start_evacuation(Donor { list, has_spare }, needy);
+    pub(super) fn reclaim_dead_page(&mut self, taker: Taker) -> bool {
+        let Some(bin) = self.bin_of_dead() else {
+            return false;
+        };
+        self.free_some_dead();
+        let has_spare = self.slab.free_chunks_count(bin) >= bin.chunks_per_page();
+        if has_spare && !self.slab.has_free_page() {
+            let list = ListId::new(bin, ListKind::First);
+            self.start_evacuation(Donor { list, has_spare }, taker);
         }
-        has_some
+        true
     }
 
-    /// Chooses a page of a class and seals it; false if the class has none that can be emptied. If a chunk
+    /// Turns free chunks of a bin into a page if there is no free one, so that nothing is evicted while they last.
+    pub(super) fn compact(&mut self, bin: Bin) {
+        let donor = Donor {
+            list: ListId::new(bin, ListKind::First),
+            has_spare: self.spare_bytes_of(bin) > 0,
+        };
+        let taker = if self.is_at_maximum(bin.share) {
+            Taker::OwnShare
+        } else {
+            Taker::Anybody
+        };
+        if donor.has_spare
+            && self.evacuation.is_none()
+            && (taker == Taker::OwnShare || !self.slab.has_free_page())
+        {
+            self.empty_at_once(|cache| cache.start_evacuation(donor, taker));
+        }
+    }
+
+    /// Chooses a page of a bin and seals it; false if the bin has none that can be emptied. If a chunk
     /// fills a whole page, its item is evicted at once.
-    pub(super) fn start_evacuation(&mut self, donor: Donor, needy: Option<ClassId>) -> bool {
+    pub(super) fn start_evacuation(&mut self, donor: Donor, taker: Taker) -> bool {
         debug_assert!(self.evacuation.is_none());
-        let class = donor.list.class();
-        if class.chunks_per_page() == 1 {
-            return self.evict_next(class);
+        let bin = donor.list.bin();
+        if bin.chunks_per_page() == 1 {
+            return self.evict_next(bin);
         }
         let page = if donor.has_spare {
-            self.slab.emptiest_page(class, PARTIAL_PAGES_MAX)
+            self.slab.emptiest_page(bin, PARTIAL_PAGES_MAX)
         } else {
             self.unpinned_chunk(donor.list)
         };
         if let Some(page) = page {
             self.slab.seal_page(page);
             let done = 0;
-            self.evacuation = Some(Evacuation { page, done, needy });
+            self.evacuation = Some(Evacuation { page, done, taker });
         }
-        page.is_some() || class == ClassId::NODE && !donor.has_spare && self.evict_next(class)
+        page.is_some() || bin.has_nodes() && !donor.has_spare && self.evict_next(bin)
     }
 
     /// Continues emptying the page during a write of `bytes` bytes. Handles at least `chunks_min` chunks, and enough to
@@ -93,7 +149,7 @@ impl Cache {
             && self.slab.is_page_sealed(page)
         {
             // Each chunk may cost an eviction and a move. It is a little more than needed, to be early.
-            let chunks = 2 * bytes / self.slab.class_of(page).chunk_bytes();
+            let chunks = 2 * bytes / self.slab.bin_of(page).chunk_bytes();
             self.evacuate(chunks_min.max(chunks + chunks / 4));
         } else {
             self.evacuate(chunks_min);
@@ -103,7 +159,7 @@ impl Cache {
     /// Goes on with the page that is being emptied, if there is one. Stops if another page has become free,
     /// or if something in this one is pinned. False if there is no room for items that must stay.
     pub(super) fn evacuate(&mut self, chunks_max: usize) -> bool {
-        let Some(Evacuation { page, done, needy }) = self.evacuation else {
+        let Some(Evacuation { page, done, taker }) = self.evacuation else {
             return true;
         };
         if !self.slab.is_page_sealed(page) {
@@ -114,22 +170,26 @@ impl Cache {
         let end = done + chunks_max.next_multiple_of(BATCH);
         let mut steps_left = chunks_max;
         for done in (done..end).step_by(BATCH) {
-            if self.slab.is_page_pinned(page) || self.slab.has_free_page() {
+            if self.slab.is_page_pinned(page)
+                || self.slab.has_free_page() && taker != Taker::OwnShare
+            {
                 self.stop_evacuation();
                 return true;
             }
-            self.evacuation = Some(Evacuation { page, done, needy });
+            self.evacuation = Some(Evacuation { page, done, taker });
             let batch = self.slab.page_chunks(page).skip(done).take(BATCH);
             self.prefetch_chunks(batch.clone());
             for chunk in batch {
-                if !self.empty_chunk(chunk, &mut steps_left) {
+                if !self.empty_chunk(chunk, taker, &mut steps_left) {
                     return self.evacuation.is_some();
                 }
                 if !self.slab.is_page_sealed(page) {
                     self.evacuation = None;
                     self.stats.pages_given_up += 1;
-                    if let Some(needy) = needy.filter(|_| self.slab.has_free_page()) {
-                        self.slab.assign_page(needy);
+                    if let Taker::Bin(bin) = taker
+                        && self.slab.has_free_page()
+                    {
+                        self.slab.assign_page(bin);
                     }
                     self.continue_shrinking();
                     return true;
@@ -137,7 +197,7 @@ impl Cache {
             }
         }
         let done = end;
-        self.evacuation = Some(Evacuation { page, done, needy });
+        self.evacuation = Some(Evacuation { page, done, taker });
         true
     }
 
@@ -153,12 +213,12 @@ impl Cache {
     /// A chunk of an item near a list's tail, in a page without pinned chunks. The tail's own page
     /// is often pinned, by the item that just took its first chunk: so look past one page.
     fn unpinned_chunk(&self, list: ListId) -> Option<Handle> {
-        let class = list.class();
+        let bin = list.bin();
         let mut at = self.lists.tail(list);
-        for _ in 0..EVICTION_SKIPS_MAX + class.chunks_per_page() {
+        for _ in 0..EVICTION_SKIPS_MAX + bin.chunks_per_page() {
             let handle = at?;
             if !self.slab.meta(handle).has(Meta::LEASED) {
-                let chunk = self.chunk_in_class(handle, class);
+                let chunk = self.chunk_in_bin(handle, bin);
                 if chunk.is_some_and(|chunk| !self.slab.is_page_pinned(chunk)) {
                     return chunk;
                 }
@@ -168,17 +228,18 @@ impl Cache {
         None
     }
 
-    /// The chunk of an item that is of the class whose list it is in. A tree that is being renamed has none.
-    fn chunk_in_class(&self, handle: Handle, class: ClassId) -> Option<Handle> {
+    /// The chunk of an item that is of the bin whose list it is in. A tree that is being renamed has none, and a value that changes
+    /// shares may have none.
+    fn chunk_in_bin(&self, handle: Handle, bin: Bin) -> Option<Handle> {
         let meta = self.slab.meta(handle);
         if !meta.has(Meta::CHAIN) {
             return Some(handle);
         }
         let mut segment = Extensions::chain(&self.slab, handle, meta).first.some()?;
-        while self.slab.class_of(segment) != class {
+        while self.slab.class_of(segment) != bin.class {
             segment = self.slab.next(segment);
         }
-        Some(segment)
+        (self.slab.bin_of(segment) == bin).then_some(segment)
     }
 
     /// Starts to load what moving these chunks will read.
@@ -196,24 +257,33 @@ impl Cache {
     /// the steps that are left, or is impossible: then the evacuation is over. Evicted items that lie in the
     /// page itself make no room outside it, but they free chunks of the page, so there is at most one eviction
     /// for each chunk that becomes free.
-    fn empty_chunk(&mut self, chunk: Handle, steps_left: &mut usize) -> bool {
-        let class = self.slab.class_of(chunk);
+    fn empty_chunk(&mut self, chunk: Handle, taker: Taker, steps_left: &mut usize) -> bool {
+        let bin = self.slab.bin_of(chunk);
         while self.slab.meta(chunk).kind() != Kind::Free {
             if *steps_left == 0 {
                 return false;
             }
             *steps_left -= 1;
             // The root of a tree that was just evicted can't move.
-            if class == ClassId::NODE && self.slab.is_page_pinned(chunk) {
+            if bin.has_nodes() && self.slab.is_page_pinned(chunk) {
                 self.stop_evacuation();
                 return false;
             }
-            if let Some(elsewhere) = self.slab.allocate(class) {
-                self.move_chunk(chunk, elsewhere, class);
-                if class == ClassId::NODE {
+            let free = if taker == Taker::OwnShare {
+                self.slab.allocate_free(bin)
+            } else {
+                self.slab.allocate(bin)
+            };
+            if let Some(elsewhere) = free {
+                self.move_chunk(chunk, elsewhere);
+                self.note_moved(elsewhere);
+                if bin.has_nodes() {
                     *steps_left = steps_left.saturating_sub(CHUNKS_PER_NODE - 1);
                 }
-            } else if !self.evict_next(class) && !self.free_some_dead() {
+            } else if !self.may_lose_for(bin.share, taker) {
+                self.stop_evacuation();
+                return false;
+            } else if !self.evict_next(bin) && !self.free_some_dead() {
                 // One chunk must not cost a whole collection.
                 let Some(owner) = self.owner_of(chunk) else {
                     self.stop_evacuation();
@@ -224,7 +294,7 @@ impl Cache {
                     self.pin_segments(owner);
                     return false;
                 }
-                if !self.may_evict(owner) {
+                if !self.may_evict(owner) || self.is_spared_stray(owner, bin.share) {
                     self.stop_evacuation();
                     return false;
                 }
@@ -235,10 +305,22 @@ impl Cache {
         true
     }
 
-    /// Moves an item or a segment to a free chunk of its class. O(1).
-    fn move_chunk(&mut self, from: Handle, to: Handle, class: ClassId) {
-        self.slab.copy((from, 0), (to, 0), class.chunk_bytes());
-        if class == ClassId::NODE {
+    /// Moves an item or a segment to a free chunk of its class. An item must stay in its bin. O(1).
+    pub(super) fn move_chunk(&mut self, from: Handle, to: Handle) {
+        let is_item = self.slab.meta(from).kind() == Kind::Item;
+        self.copy_chunk(from, to);
+        if is_item {
+            let list = self.list_of(from, self.slab.meta(from));
+            self.lists.replace(&mut self.slab, list, from, to);
+        }
+        self.slab.free(from);
+    }
+
+    /// Puts a copy in the place of a chunk, everywhere but in the lists.
+    pub(super) fn copy_chunk(&mut self, from: Handle, to: Handle) {
+        let bin = self.slab.bin_of(from);
+        self.slab.copy((from, 0), (to, 0), bin.chunk_bytes());
+        if bin.has_nodes() {
             let hasher = &self.config.hasher;
             relink_node(&mut self.slab, hasher, &mut self.trees, (from, to));
         } else if self.slab.meta(from).kind() == Kind::Segment {
@@ -246,7 +328,6 @@ impl Cache {
         } else {
             self.relink_item(from, to);
         }
-        self.slab.free(from);
         self.handle_generation += 1;
     }
 
@@ -277,8 +358,7 @@ impl Cache {
 
     fn relink_item(&mut self, from: Handle, to: Handle) {
         let meta = self.slab.meta(from);
-        let list = self.list_of(from, meta);
-        self.lists.replace(&mut self.slab, list, from, to);
+
         if let Some(sweep) = &mut self.sweep {
             sweep.relocate(from, to);
         }
@@ -298,13 +378,15 @@ impl Cache {
 
     /// The item that a chunk belongs to, unless that is a tree. O(segments before it).
     fn owner_of(&self, chunk: Handle) -> Option<Handle> {
-        let mut at = chunk;
-        while self.slab.meta(at).kind() == Kind::Segment {
-            if self.slab.meta(at).is_node() {
-                return None;
-            }
-            at = self.slab.previous(at);
-        }
-        (!self.slab.meta(at).is_tree()).then_some(at)
+        self.path_to_item(chunk).last().filter(|&item| {
+            self.slab.meta(item).kind() != Kind::Segment && !self.slab.meta(item).is_tree()
+        })
+    }
+
+    /// A chunk and those that it hangs under. The last is its item, if it has one.
+    pub(super) fn path_to_item(&self, chunk: Handle) -> impl Iterator<Item = Handle> {
+        std::iter::successors(Some(chunk), |&at| {
+            (self.slab.meta(at).kind() == Kind::Segment).then(|| self.slab.previous(at).some())?
+        })
     }
 }

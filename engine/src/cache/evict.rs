@@ -1,57 +1,73 @@
-//! Making room: a class that needs a chunk gets a page from a class with older items, or evicts one of its
+//! Making room: a bin that needs a chunk gets a page from a bin with older items, or evicts one of its
 //! own items.
 
-use crate::cache::{Cache, End, Need, donor};
+use crate::ShareId;
+use crate::cache::donor::{self, Candidates, Donor, Needy};
+use crate::cache::evacuate::Taker;
+use crate::cache::{Cache, End, Need};
 use crate::error::StoreError;
 use crate::limits::{
     DONORS_PER_LOOK_MAX, EVACUATED_AT_ONCE_BYTES, EVACUATED_BY_THE_WAY, EVACUATED_CHUNKS_MAX,
-    EVICTIONS_PER_LOOK,
+    EVICTIONS_PER_LOOK, EVICTIONS_PER_SEARCH,
 };
 use crate::order::Queues;
 use crate::probe::{self, Evicted};
-use crate::slab::{ClassId, Handle};
+use crate::slab::{Bin, Handle};
 
 impl Cache {
-    /// Allocates a chunk of `class`, evicting if necessary.
+    /// Allocates a chunk of `bin`, evicting if necessary.
     #[inline]
-    pub(super) fn allocate(&mut self, class: ClassId) -> Result<Handle, StoreError> {
-        if self.evacuation.is_some() && self.slab.free_chunks_count(class) > 0 {
-            self.evacuate_for(class.chunk_bytes(), EVACUATED_BY_THE_WAY);
+    pub(super) fn allocate(&mut self, bin: Bin) -> Result<Handle, StoreError> {
+        if self.evacuation.is_some() && self.slab.free_chunks_count(bin) > 0 {
+            self.evacuate_for(bin.chunk_bytes(), EVACUATED_BY_THE_WAY);
         }
-        if let bytes @ 1.. = self.slab.lacking_bytes_ahead(class) {
-            self.grow_ahead(bytes);
-        }
-        match self.slab.allocate(class) {
+        match self.slab.allocate_free(bin) {
             Some(handle) => Ok(handle),
-            None => self.allocate_by_evicting(class),
+            None => self.allocate_in_full(bin),
         }
     }
 
+    /// The same for a bin whose pages are full.
     #[cold]
-    fn allocate_by_evicting(&mut self, class: ClassId) -> Result<Handle, StoreError> {
+    fn allocate_in_full(&mut self, bin: Bin) -> Result<Handle, StoreError> {
+        if let bytes @ 1.. = self.slab.lacking_bytes_ahead() {
+            self.grow_ahead(bytes);
+        }
+        if self.is_divided() {
+            self.apply_limits(bin)
+                .inspect_err(|_| self.stats.out_of_memory += 1)?;
+        }
+        self.slab
+            .allocate(bin)
+            .map_or_else(|| self.allocate_by_evicting(bin), Ok)
+    }
+
+    /// The same without a free page, and whatever the maximum of its share.
+    #[cold]
+    pub(super) fn allocate_by_evicting(&mut self, bin: Bin) -> Result<Handle, StoreError> {
         while self.grow_limit(Need::Growth) {
-            if let Some(handle) = self.slab.allocate(class) {
+            if let Some(handle) = self.slab.allocate(bin) {
                 return Ok(handle);
             }
         }
         if self.evacuation.is_none() {
-            self.look_for_page(class);
+            self.look_for_page(bin);
         }
-        let bytes = class.chunk_bytes().min(EVACUATED_AT_ONCE_BYTES);
+        let bytes = bin.chunk_bytes().min(EVACUATED_AT_ONCE_BYTES);
         self.evacuate_for(bytes, EVACUATED_CHUNKS_MAX);
         let mut evictions_left = EVACUATED_CHUNKS_MAX;
-        let mut bytes_left = class.chunk_bytes() - bytes;
+        let mut bytes_left = bin.chunk_bytes() - bytes;
         loop {
-            if let Some(handle) = self.slab.allocate(class) {
+            if let Some(handle) = self.slab.allocate(bin) {
                 // Start now, so that another page is empty before this one is full.
                 if self.evacuation.is_none() {
-                    self.look_for_page(class);
+                    self.look_for_page(bin);
                 }
                 return Ok(handle);
             }
             // Another page is being emptied, or is free already: it will refill the reserve.
             if self.evacuation.is_some() || self.slab.has_free_page() {
-                if let Some(handle) = self.slab.allocate_ahead(class) {
+                if let Some(handle) = self.slab.allocate_ahead(bin) {
                     return Ok(handle);
                 }
                 if bytes_left > 0 {
@@ -62,18 +78,18 @@ impl Cache {
             if evictions_left == 0 && self.evacuation.is_some() {
                 // All evicted items were in the sealed page: unseal it and take one of its chunks.
                 self.stop_evacuation();
-                if let Some(handle) = self.slab.allocate(class) {
+                if let Some(handle) = self.slab.allocate(bin) {
                     self.continue_shrinking();
                     return Ok(handle);
                 }
                 continue;
             }
-            if (class.chunks_per_page() == 1 || self.may_have_young_victim(class))
-                && self.spare_victim(class)
+            if (bin.chunks_per_page() == 1 || self.may_have_young_victim(bin))
+                && self.spare_victim(bin)
             {
                 continue;
             }
-            if self.evict_next(class) {
+            if self.evict_next(bin) {
                 evictions_left = evictions_left.saturating_sub(1);
                 continue;
             }
@@ -81,24 +97,32 @@ impl Cache {
                 continue;
             }
             if self.can_restore_reserve()
-                && let Some(handle) = self.slab.allocate_reserved(class)
+                && let Some(handle) = self.slab.allocate_reserved(bin)
             {
                 self.continue_shrinking();
                 self.refill_reserve();
                 return Ok(handle);
             }
-            if !self.give_up_page() && !self.drop_flushed() && !self.grow_limit(Need::LastResort) {
+            if !self.find_any_room(bin.share) {
                 self.stats.out_of_memory += 1;
                 return Err(StoreError::OutOfMemory);
             }
         }
     }
 
-    /// Gets a page elsewhere for a class whose next victim is long or young; false if no other class has older items.
+    /// Takes a step towards a free page for a share, whatever the ages of items; false if there is none.
+    pub(super) fn find_any_room(&mut self, share: ShareId) -> bool {
+        self.give_up_page()
+            || self.drop_flushed()
+            || self.is_divided() && self.empty_page_of(share)
+            || self.grow_limit(self.last_need_of(share))
+    }
+
+    /// Gets a page elsewhere for a bin whose next victim is long or young; false if no other bin has older items.
     /// One page is not enough while the cache is above a lowered limit.
-    fn spare_victim(&mut self, class: ClassId) -> bool {
+    fn spare_victim(&mut self, bin: Bin) -> bool {
         if self.evacuation.is_none() {
-            self.look_for_page_now(class);
+            self.look_for_page_now(bin);
         }
         self.evacuation.is_some() && self.give_up_page()
             || self.slab.has_free_page() && self.slab.unassign_page()
@@ -107,55 +131,88 @@ impl Cache {
     /// Whether a page can be emptied to make up for one of the reserve. If not, the reserve is kept for the index
     /// and for items that are there already.
     fn can_restore_reserve(&self) -> bool {
-        self.lists.queues() != Queues::Parted
+        self.lists
+            .only_queues()
+            .is_some_and(|only| only != Queues::Parted)
             || self.has_dead_trees()
-            || donor::by_preference(&self.lists, &self.slab)
+            || donor::by_preference(&self.lists, &self.slab, self.candidates(None))
                 .next()
                 .is_some()
     }
 
     /// A chunk for what takes the place of an item, if need be from the reserve.
-    pub(super) fn allocate_in_place(&mut self, class: ClassId) -> Result<Handle, StoreError> {
-        let allocated = self.allocate(class);
-        allocated.or_else(|error| self.slab.allocate_reserved(class).ok_or(error))
+    pub(super) fn allocate_in_place(&mut self, bin: Bin) -> Result<Handle, StoreError> {
+        let allocated = self.allocate(bin);
+        allocated.or_else(|error| self.slab.allocate_reserved(bin).ok_or(error))
     }
 
-    /// Starts to empty a page of a class whose items are older than those of `class`, if there is one. The
+    /// Starts to empty a page of a bin whose items are older than those of `bin`, if there is one. The
     /// search costs more than an eviction, so it is done only now and then.
     #[inline]
-    pub(super) fn look_for_page(&mut self, class: ClassId) {
-        let to_look = &mut self.evictions_to_look[class.index()];
-        *to_look = to_look.saturating_sub(1);
-        if *to_look == 0 {
-            self.look_for_page_now(class);
+    pub(super) fn look_for_page(&mut self, bin: Bin) {
+        if self.is_look_due(bin) {
+            self.look_for_page_now(bin);
         }
+    }
+
+    /// Counts an eviction towards the next search.
+    #[inline]
+    pub(super) fn is_look_due(&mut self, bin: Bin) -> bool {
+        let to_look = &mut self.evictions_to_look[bin.index()];
+        *to_look = to_look.saturating_sub(1);
+        *to_look == 0
+    }
+
+    /// A search has failed.
+    pub(super) fn postpone_look(&mut self, bin: Bin) {
+        let per_page = u8::try_from(bin.chunks_per_page()).unwrap_or(u8::MAX);
+        self.evictions_to_look[bin.index()] = EVICTIONS_PER_LOOK.min(per_page);
+    }
+
+    /// A bin with free chunks, or with older items than `bin`.
+    pub(super) fn donor_for(&mut self, bin: Bin, candidates: Candidates) -> Option<Donor> {
+        let (needy, evicted) = (
+            Needy::new(&self.lists, &self.slab, candidates, bin),
+            self.stats.evicted,
+        );
+        let is_recent =
+            |at| bin.chunks_per_page() > 1 && evicted.wrapping_sub(at) < EVICTIONS_PER_SEARCH;
+        if self
+            .last_search
+            .is_some_and(|(findings, at)| is_recent(at) && needy.is_hopeless(findings))
+        {
+            return None;
+        }
+        let (donors, findings) = needy.search(&self.lists, &self.slab);
+        self.last_search = Some((findings, evicted));
+        donors
+            .take(DONORS_PER_LOOK_MAX)
+            .find(|donor| donor.has_spare || self.is_tail_idle(donor.list))
     }
 
     #[cold]
-    fn look_for_page_now(&mut self, class: ClassId) {
-        if self.reclaim_dead_page(Some(class)) {
+    fn look_for_page_now(&mut self, bin: Bin) {
+        if self.reclaim_dead_page(Taker::Bin(bin)) {
             return;
         }
-        let donors = donor::for_class(&self.lists, &self.slab, class);
-        let donor = { donors.take(DONORS_PER_LOOK_MAX) }
-            .find(|donor| donor.has_spare || self.is_tail_idle(donor.list));
-        match donor {
-            Some(_) if self.slab.has_free_page() => self.slab.assign_page(class),
-            Some(donor) if self.start_evacuation(donor, Some(class)) => {}
-            _ => {
-                let per_page = u8::try_from(class.chunks_per_page()).unwrap_or(u8::MAX);
-                self.evictions_to_look[class.index()] = EVICTIONS_PER_LOOK.min(per_page);
-            }
+        match self.donor_for(bin, self.candidates(Some(bin.share))) {
+            Some(_) if self.slab.has_free_page() => self.slab.assign_page(bin),
+            Some(donor) if self.start_evacuation(donor, Taker::Bin(bin)) => {}
+            _ => self.postpone_look(bin),
         }
     }
 
-    /// Evicts a class's next victim. False if it has no evictable item.
+    /// Evicts a bin's next victim. False if it has no evictable item.
     #[inline]
-    pub(super) fn evict_next(&mut self, class: ClassId) -> bool {
-        if class == ClassId::NODE && self.free_some_dead() {
+    pub(super) fn evict_next(&mut self, bin: Bin) -> bool {
+        if bin.has_nodes() && self.free_dead_of(bin.share) {
             return true;
         }
-        let victim = self.victim(class);
+        let victim = if self.has_strays() {
+            self.victim_among_strays(bin)
+        } else {
+            self.victim(bin)
+        };
         if let Some(handle) = victim {
             self.evict(handle);
         }
@@ -177,6 +234,9 @@ impl Cache {
                 key: self.item(handle).key().to_vec(),
                 has_deadline: self.deadline(handle).is_some(),
             });
+            if self.is_divided() {
+                self.count_eviction(handle, hash);
+            }
             self.sample_evicted(handle, hash);
             self.remember(handle, hash);
         }

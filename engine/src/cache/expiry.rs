@@ -40,7 +40,7 @@ impl Cache {
     }
 
     /// Reclaims expired and flushed items, dead trees, pages above the limit and those that nobody needs, and does what a change
-    /// of the policy left to do; at most `work_max` (and `ADVANCE_WORK_MAX`) of each; true if there is more. Call it at
+    /// of the policy or the shares left to do; at most `work_max` (and `ADVANCE_WORK_MAX`) of each; true if there is more. Call it at
     /// `next_deadline` and after `set_reserved_bytes`, and soon again while it returns true.
     pub fn advance(&mut self, now: Time, work_max: usize) -> bool {
         let now = self.observe(now);
@@ -55,7 +55,9 @@ impl Cache {
         }
         self.trees.free_dead(&mut self.slab, work_max);
         self.long_reads.drop_idle(now);
-        let has_more = self.return_unneeded() | self.remove_flushed(work_max) | self.sort(work_max);
+        let has_more = self.return_unneeded()
+            | self.remove_flushed(work_max)
+            | (self.sort(work_max) || self.is_divided() && self.advance_shares(work_max));
         for _ in 0..work_max {
             match self.wheel.step(&mut self.slab, self.held_at.unwrap_or(now)) {
                 Step::Moved => {}
@@ -166,7 +168,7 @@ impl Cache {
                 return Ok(());
             }
             self.pin_item(handle);
-            let mut result = self.allocate_in_place(class);
+            let mut result = self.allocate_in_place(self.bin_for(key, class));
             if let Ok(new) = result {
                 self.slab
                     .set_meta(new, Meta::item(layout.key_len, value_len, layout.flags));
@@ -186,7 +188,7 @@ impl Cache {
         if self.is_growable(handle) {
             return self.change_header(key, handle, deadline, attributes);
         }
-        let chain = self.chain_of_item(handle)?;
+        let chain = self.chain_of_item(key, handle)?;
         self.commit(key, chain, deadline, attributes)
     }
 }

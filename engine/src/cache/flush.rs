@@ -27,6 +27,7 @@ impl Cache {
         self.wheel.clear();
         self.field_timers = FieldTimers::default();
         self.lists.clear();
+        self.relocation = None;
         self.sweep.iter_mut().for_each(|sweep| sweep.forget_items());
         self.stats.key_bytes = 0;
         self.stats.value_bytes = 0;

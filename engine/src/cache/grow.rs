@@ -11,13 +11,14 @@
 //! So a call costs as much as it writes, however long the value is. The item is pinned meanwhile: it isn't
 //! evicted for its own growth, and if there is no memory the value stays as it was.
 
+use crate::ShareId;
 use crate::attributes::Attributes;
 use crate::cache::Cache;
 use crate::cache::chain::{Chain, SLACK_DIVISOR, piece_class};
 use crate::error::StoreError;
 use crate::item::{Extensions, Layout, Meta, Segments};
 use crate::key::Key;
-use crate::slab::{ClassId, Handle};
+use crate::slab::{Bin, ClassId, Handle};
 use crate::time::Time;
 
 impl Cache {
@@ -41,7 +42,7 @@ impl Cache {
         let inside = len.saturating_sub(offset).min(bytes.len());
         let (inside, behind) = bytes.split_at(inside);
         if !behind.is_empty() {
-            self.grow(handle, offset.max(len), behind)?;
+            self.grow(self.share_of(key), handle, offset.max(len), behind)?;
         }
         let segments = Extensions::chain(&self.slab, handle, meta);
         self.overwrite_segments(segments, offset, inside);
@@ -77,7 +78,7 @@ impl Cache {
         let layout = Layout::new(key.bytes().len(), 0, flags);
         let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");
         self.pin_chunk(handle);
-        let allocated = self.allocate_in_place(class);
+        let allocated = self.allocate_in_place(self.bin_for(key, class));
         self.unpin(handle);
         let new = allocated?;
         let old = self.slab.meta(handle);
@@ -99,9 +100,15 @@ impl Cache {
     }
 
     /// Writes bytes at an offset at or behind the end. On error the value is as it was.
-    fn grow(&mut self, handle: Handle, offset: usize, bytes: &[u8]) -> Result<(), StoreError> {
+    fn grow(
+        &mut self,
+        share: ShareId,
+        handle: Handle,
+        offset: usize,
+        bytes: &[u8],
+    ) -> Result<(), StoreError> {
         self.pin_chunk(handle);
-        let mut tail = self.take_last(handle);
+        let mut tail = Chain::of(share, self.take_last(handle), SLACK_DIVISOR);
         let old_len = tail.len();
         let old_class = self.slab.class_of(tail.segments.last);
         let written = self.write_chain_at(&mut tail, offset, bytes);
@@ -119,7 +126,7 @@ impl Cache {
     }
 
     /// Detaches the last segment of a value as an uncommitted chain, which has the whole value's length.
-    fn take_last(&mut self, handle: Handle) -> Chain {
+    fn take_last(&mut self, handle: Handle) -> Segments {
         let meta = self.slab.meta(handle);
         let all = Extensions::chain(&self.slab, handle, meta);
         let before = self.slab.previous(all.last);
@@ -139,11 +146,10 @@ impl Cache {
         self.slab.set_previous(all.last, Handle::NONE);
         self.slab.set_next(all.last, Handle::NONE);
         self.mark_uncommitted(all.last);
-        let last = Segments {
+        Segments {
             first: all.last,
             ..all
-        };
-        Chain::of(last, SLACK_DIVISOR)
+        }
     }
 
     /// Appends segments to an item, and sets its length to theirs.
@@ -194,7 +200,8 @@ impl Cache {
         }
         let slack = (chain.len() + count) / SLACK_DIVISOR;
         let class = piece_class(used + count, slack).min(ClassId::SEGMENT_SMALL);
-        let larger = { self.allocate(class) }.or_else(|_| self.allocate(ClassId::SEGMENT_SMALL))?;
+        let mut allocate = |class| self.allocate(Bin::new(chain.share, class));
+        let larger = allocate(class).or_else(|_| allocate(ClassId::SEGMENT_SMALL))?;
         self.slab.set_meta(larger, Meta::segment(used));
         self.mark_uncommitted(larger);
         self.replace_last(chain, &[(larger, used)]);

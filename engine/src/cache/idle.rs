@@ -18,8 +18,9 @@ pub enum Idleness {
 impl Cache {
     /// Looks at a key's item and at up to `count_max` younger ones. A missing key counts as used `now`.
     pub fn idleness(&self, key: &Key<'_>, count_max: usize, now: Time) -> Idleness {
-        if self.config.eviction == Eviction::S3Fifo {
-            if !self.is_choosing {
+        let share = self.share_of(key);
+        if self.policy_of(share) == Eviction::S3Fifo {
+            if !self.is_choosing || self.shares[share].eviction.is_some() {
                 return Idleness::Untracked;
             }
             // A command must not begin to fail by itself, so `Auto` gives a lower bound.

@@ -9,7 +9,7 @@ use crate::eviction::Eviction;
 use crate::item::{Extensions, Kind, Layout, Meta, SEGMENT_HEADER_BYTES, Stored, key_of};
 use crate::key::Database;
 use crate::limits::DATABASES_COUNT_MAX;
-use crate::order::{ListId, ListKind, Queues};
+use crate::order::{ListKind, Queues};
 use crate::slab::{ClassId, Handle};
 
 impl Cache {
@@ -30,6 +30,14 @@ impl Cache {
             "pinned chunks"
         );
         self.check_chunks(&owned);
+        assert!(
+            self.has_strays()
+                || !self.is_divided()
+                || owned
+                    .iter()
+                    .all(|&chunk| self.stray_at(chunk, &mut 0).is_none()),
+            "chunk in a wrong share"
+        );
         let sealed = self.slab.all_chunks();
         let sealed = { sealed }.find(|&chunk| self.slab.is_page_sealed(chunk));
         assert!(
@@ -202,17 +210,17 @@ impl Cache {
         self.lists.check_integrity(&self.slab);
         assert_eq!(
             self.ghost.is_some(),
-            self.config.eviction == Eviction::S3Fifo,
+            self.policies.contains(&Eviction::S3Fifo),
             "ghost"
         );
-        for list in ClassId::all().flat_map(ListId::of_class) {
+        for list in self.lists.all() {
             for handle in self.lists.iter(&self.slab, list) {
                 let meta = self.slab.meta(handle);
                 assert_eq!(meta.kind(), Kind::Item, "list of something else");
                 assert_eq!(self.list_of(handle, meta), list, "item in a wrong list");
                 let may_go = self.may_evict(handle) == (list.kind() == ListKind::First);
                 assert!(
-                    self.lists.queues() != Queues::Parted || self.unsorted.is_some() || may_go,
+                    self.queues_of(handle) != Queues::Parted || self.unsorted.is_some() || may_go,
                     "among those that go, though it stays, or the other way round"
                 );
             }

@@ -22,6 +22,7 @@
 //! | `evict` | making room: the mechanism |
 //! | `policy`, `s3_fifo`, `parted` | what a use means to an item, which one goes next; set_eviction |
 //! | `evacuate`, `donor` | pages that change hands: mechanism, policy |
+//! | `shares` | their limits and counters; items that change shares |
 //! | `budget` | the memory limit, reserved bytes |
 //! | `databases` | those beside the first: swap_databases, flush_database |
 //! | `flush`, `integrity` | flush, drop_range; check_integrity |
@@ -52,27 +53,29 @@ mod policy;
 mod read;
 mod s3_fifo;
 mod samples;
+mod shares;
 mod sweep;
 #[cfg(test)]
 mod tests;
 mod write;
 
+use std::sync::Arc;
+
+use budget::Unneeded;
 pub use budget::{Need, Supply};
 pub use chain::{Chain, Rooms};
 pub use collections::{Draft, PackedCopy};
 pub use compress::Guide;
 pub use editor::{Editor, Put};
-pub use idle::Idleness;
-pub use lease::Lease;
-pub use long_reads::{LongReadId, Progress};
-pub(crate) use s3_fifo::FIRST_SHARE;
-pub use samples::SAMPLED_STRING_BYTES_MAX;
-pub use sweep::SWEEP_MEMORY_DIVISOR;
-
-use budget::Unneeded;
 use evacuate::Evacuation;
 use field_timers::FieldTimers;
+pub use idle::Idleness;
+pub use lease::Lease;
 use lease::LeaseTable;
+pub use long_reads::{LongReadId, Progress};
+pub(crate) use s3_fifo::FIRST_DIVISOR;
+pub use samples::SAMPLED_STRING_BYTES_MAX;
+pub use sweep::SWEEP_MEMORY_DIVISOR;
 
 use crate::attributes::Version;
 use crate::collection::PackedBuffer;
@@ -86,7 +89,8 @@ use crate::key::{Database, Key, KeyHasher};
 use crate::limits::{ELEMENTS_MAX, NODE_BYTES, PAGE_BYTES};
 use crate::order::{ListId, ListKind, Lists};
 use crate::probe;
-use crate::slab::{CLASSES_COUNT, ClassId, Handle, Populate, Slab};
+use crate::shares::Shares;
+use crate::slab::{Bin, CLASSES_COUNT, ClassId, Handle, Populate, Slab};
 use crate::stats::Stats;
 use crate::time::Time;
 use crate::wheel::Wheel;
@@ -102,6 +106,18 @@ pub struct Cache {
     lists: Lists,
     /// The policy is [`Eviction::Auto`], and the configuration has the one that is chosen.
     is_choosing: bool,
+    are_policies_suspended: bool,
+    shares: Arc<Shares>,
+    /// That by which each share evicts now.
+    policies: Vec<Eviction>,
+    /// One for each share, if there are several.
+    ledgers: Vec<shares::Ledger>,
+    /// There is one while chunks may lie in pages of the wrong share.
+    relocation: Option<shares::Relocation>,
+    /// How many of them evictions may pass over until the next tick.
+    strays_to_pass: usize,
+    /// See [`Cache::exceed_maximums`].
+    exceeds_maximums: bool,
     /// Used only by S3-FIFO.
     ghost: Option<Ghost>,
     /// Lists still to be sorted after a policy change, each with the number of items left at its tail. The last list is
@@ -137,8 +153,10 @@ pub struct Cache {
     evacuation: Option<Evacuation>,
     /// The version that is given next.
     next_version: Version,
-    /// Per class, the evictions until it looks for another class's page again.
-    evictions_to_look: [u8; CLASSES_COUNT],
+    /// Per bin, the evictions until it looks for another bin's page again.
+    evictions_to_look: Vec<u8>,
+    /// With the number of evictions before it.
+    last_search: Option<(donor::Findings, u64)>,
     reserved_bytes: usize,
     unneeded: Unneeded,
     supply: Option<Box<dyn Supply>>,
@@ -195,6 +213,13 @@ impl Cache {
             ghost: (config.eviction == Eviction::S3Fifo)
                 .then(|| Ghost::new(config.memory_bytes_max)),
             is_choosing,
+            are_policies_suspended: false,
+            shares: Arc::default(),
+            policies: vec![config.eviction],
+            ledgers: Vec::new(),
+            relocation: None,
+            strays_to_pass: 0,
+            exceeds_maximums: false,
             unsorted: None,
             wheel: Wheel::new(),
             field_timers: FieldTimers::default(),
@@ -216,7 +241,8 @@ impl Cache {
             open_range_max: u16::MAX,
             evacuation: None,
             next_version: config.first_version,
-            evictions_to_look: [0; CLASSES_COUNT],
+            evictions_to_look: vec![0; CLASSES_COUNT],
+            last_search: None,
             reserved_bytes: 0,
             unneeded: Unneeded::UNKNOWN,
             supply: None,
@@ -285,8 +311,16 @@ impl Cache {
 
     /// The bytes of the nodes and blobs of all trees.
     fn trees_bytes(&self) -> usize {
-        let free_bytes = self.slab.free_chunks_count(ClassId::NODE) * NODE_BYTES;
-        self.slab.owned_count(ClassId::NODE) * PAGE_BYTES - free_bytes + self.trees.blob_bytes
+        let bytes = |bin| {
+            self.slab.owned_count(bin) * PAGE_BYTES - self.slab.free_chunks_count(bin) * NODE_BYTES
+        };
+        self.node_bins().map(bytes).sum::<usize>() + self.trees.blob_bytes
+    }
+
+    fn node_bins(&self) -> impl Iterator<Item = Bin> {
+        self.lists
+            .shares()
+            .map(|share| Bin::new(share, ClassId::NODE))
     }
 
     /// Counters and gauges. O(1).
@@ -315,11 +349,13 @@ impl Cache {
         self.lists.set_time(&mut self.slab, now);
         self.free_unused_dictionaries();
         self.resume_stalled();
+        self.tick_shares();
     }
 
     /// Sets the counters of events to zero.
     pub fn reset_stats(&mut self) {
         self.stats.reset_events();
+        self.ledgers.iter_mut().for_each(shares::Ledger::reset);
     }
 
     /// What hashes its keys, and the names in its large collections.
@@ -363,7 +399,20 @@ impl Cache {
         } else {
             ListKind::First
         };
-        ListId::new(self.list_class_of(handle, meta), kind)
+        ListId::new(self.list_bin_of(handle, meta), kind)
+    }
+
+    /// The bin of that list.
+    #[inline(always)]
+    fn list_bin_of(&self, handle: Handle, meta: Meta) -> Bin {
+        match self.is_divided() {
+            false => self.list_class_of(handle, meta).into(),
+            true if meta.has(Meta::CHAIN) => Bin::new(
+                self.slab.bin_of(handle).share,
+                self.list_class_of(handle, meta),
+            ),
+            true => self.slab.bin_of(handle),
+        }
     }
 
     /// The class of that list. An item is always in the best fitting class, so its header tells the class

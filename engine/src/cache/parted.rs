@@ -6,6 +6,7 @@
 //! After a policy change, existing items are moved to the right lists, a bounded number per call. An eviction also
 //! moves the items that it meets.
 
+use crate::ShareId;
 use crate::cache::Cache;
 use crate::eviction::Eviction;
 use crate::ghost::Ghost;
@@ -13,11 +14,11 @@ use crate::item::Meta;
 use crate::limits::{COMPARED_ITEMS_MAX, PASSED_OVER_MAX};
 use crate::order::{ListId, ListKind, Queues};
 use crate::shadows::Comparison;
-use crate::slab::{ClassId, Handle};
+use crate::slab::{Bin, Handle};
 use crate::time::Time;
 
 impl Cache {
-    /// The policy by which it evicts now; never `Auto`.
+    /// The policy by which it evicts now, where a share has none of its own; never `Auto`.
     pub fn eviction(&self) -> Eviction {
         self.config.eviction
     }
@@ -47,31 +48,65 @@ impl Cache {
         self.is_choosing
     }
 
+    /// Sets whether all shares evict by LRU, whatever their policies say.
+    pub fn suspend_policies(&mut self, are_suspended: bool) {
+        self.are_policies_suspended = are_suspended;
+        self.follow_policies();
+    }
+
     fn switch_to(&mut self, eviction: Eviction) {
-        if eviction == self.config.eviction {
-            return;
+        if std::mem::replace(&mut self.config.eviction, eviction) != eviction {
+            self.follow_policies();
         }
-        self.config.eviction = eviction;
+    }
+
+    /// Gives each share the lists that its policy needs.
+    pub(super) fn follow_policies(&mut self) {
+        for share in self.lists.shares() {
+            let eviction = if self.are_policies_suspended {
+                Eviction::Lru
+            } else {
+                self.policy_of(share)
+            };
+            if std::mem::replace(&mut self.policies[share.index()], eviction) != eviction {
+                self.begin_sorting(share, eviction);
+            }
+        }
+        let ghost = self.ghost.take();
+        self.ghost = self
+            .policies
+            .contains(&Eviction::S3Fifo)
+            .then(|| ghost.unwrap_or_else(|| Ghost::new(self.config.memory_bytes_max)));
+        self.fit_tables();
+    }
+
+    fn begin_sorting(&mut self, share: ShareId, eviction: Eviction) {
+        self.unsorted
+            .iter_mut()
+            .for_each(|lists| lists.retain(|(list, _)| list.bin().share != share));
         if eviction == Eviction::S3Fifo {
             // S3-FIFO can start from any two lists.
-            self.ghost = Some(Ghost::new(self.config.memory_bytes_max));
-            self.lists.set_queues(Queues::Fifo);
-            self.unsorted = None;
-        } else {
-            self.ghost = None;
-            self.lists.set_queues(Queues::Parted);
-            // Under LRU all items belong in the first lists; items already there keep their order.
-            let is_checked =
-                |list: &ListId| eviction != Eviction::Lru || list.kind() == ListKind::Main;
-            let lists = ListId::all().filter(is_checked);
-            self.unsorted = Some(lists.map(|list| (list, self.lists.count(list))).collect());
+            return self.lists.set_queues(share, Queues::Fifo);
         }
-        self.fit_tables();
+        self.lists.set_queues(share, Queues::Parted);
+        // Under LRU all items belong in the first lists; items already there keep their order.
+        let lists = ListId::of_share(share)
+            .filter(|list| eviction != Eviction::Lru || list.kind() == ListKind::Main);
+        self.unsorted
+            .get_or_insert_default()
+            .extend(lists.map(|list| (list, self.lists.count(list))));
+    }
+
+    /// That by which the share evicts in whose page an item lies.
+    fn policy_at(&self, handle: Handle) -> Eviction {
+        self.policies[self.slab.bin_of(handle).share.index()]
     }
 
     /// Recomputes the sizes of the side tables and the reserve.
     fn fit_tables(&mut self) {
-        self.side_bytes = Self::side_bytes_for(&self.config);
+        self.side_bytes = Self::tables_bytes(self.policies.len())
+            + self.lists.bytes()
+            + self.ghost.as_ref().map_or(0, Ghost::bytes);
         self.set_memory_bytes_max(self.config.memory_bytes_max);
     }
 
@@ -91,8 +126,11 @@ impl Cache {
                 None => _ = self.unsorted.as_mut().and_then(Vec::pop),
             }
         }
-        if self.unsorted.take().is_some() && self.config.eviction == Eviction::Lru {
-            self.lists.set_queues(Queues::One);
+        if self.unsorted.take().is_some() {
+            for share in self.lists.shares() {
+                self.lists
+                    .set_queues(share, self.policies[share.index()].queues());
+            }
             self.fit_tables();
         }
         false
@@ -101,14 +139,14 @@ impl Cache {
     /// Records a use. If items are evicted by deadline, the item keeps its place.
     #[cold]
     pub(super) fn touch_parted(&mut self, handle: Handle) {
-        self.put_in_its_list(handle, self.config.eviction != Eviction::VolatileTtl);
+        self.put_in_its_list(handle, self.policy_at(handle) != Eviction::VolatileTtl);
     }
 
     /// Puts an item into the right list. It moves to the front if it changes lists or `is_to_front` is set.
     pub(super) fn put_in_its_list(&mut self, handle: Handle, is_to_front: bool) {
         let meta = self.slab.meta(handle);
         let from = self.list_of(handle, meta);
-        let to = ListId::new(from.class(), self.kind_for(meta));
+        let to = ListId::new(from.bin(), self.kind_for(handle));
         if from != to {
             self.lists.remove(&mut self.slab, from, handle);
             self.set_list_kind(handle, to.kind());
@@ -121,14 +159,18 @@ impl Cache {
     /// Puts a complete item into its list.
     #[cold]
     pub(super) fn enlist_parted(&mut self, handle: Handle) {
-        let kind = self.kind_for(self.slab.meta(handle));
-        self.set_list_kind(handle, kind);
-        let list = self.list_of(handle, self.slab.meta(handle));
+        let list = self.choose_list(handle);
         self.lists.push_front(&mut self.slab, list, handle);
     }
 
-    fn kind_for(&self, meta: Meta) -> ListKind {
-        match self.config.eviction.may_lose(meta.has(Meta::TTL)) {
+    /// The list for an item that is in none, as if it were new.
+    pub(super) fn choose_list(&mut self, handle: Handle) -> ListId {
+        self.set_list_kind(handle, self.kind_for(handle));
+        self.list_of(handle, self.slab.meta(handle))
+    }
+
+    fn kind_for(&self, handle: Handle) -> ListKind {
+        match self.may_evict(handle) {
             true => ListKind::First,
             false => ListKind::Main,
         }
@@ -146,7 +188,7 @@ impl Cache {
     /// Whether the policy allows evicting an item.
     pub(super) fn may_evict(&self, handle: Handle) -> bool {
         let has_deadline = self.slab.meta(handle).has(Meta::TTL);
-        self.config.eviction.may_lose(has_deadline)
+        self.policy_at(handle).may_lose(has_deadline)
     }
 
     /// Whether the policy allows evicting an item, and it is not leased.
@@ -154,16 +196,16 @@ impl Cache {
         self.may_evict(handle) && !self.slab.meta(handle).has(Meta::LEASED)
     }
 
-    /// A class's next victim; `None` if a bounded search finds no evictable item.
+    /// A bin's next victim; `None` if a bounded search finds no evictable item.
     #[cold]
-    pub(super) fn victim_of_parted(&mut self, class: ClassId) -> Option<Handle> {
-        if self.config.eviction == Eviction::VolatileTtl
-            && let Some(handle) = self.ending_soonest(class)
+    pub(super) fn victim_of_parted(&mut self, bin: Bin) -> Option<Handle> {
+        if self.policies[bin.share.index()] == Eviction::VolatileTtl
+            && let Some(handle) = self.ending_soonest(bin)
         {
             return Some(handle);
         }
         for _ in 0..PASSED_OVER_MAX {
-            let tail = |kind| self.lists.tail(ListId::new(class, kind));
+            let tail = |kind| self.lists.tail(ListId::new(bin, kind));
             // Some evictable items may not be in the first list yet.
             let unsorted = || self.unsorted.as_ref().and_then(|_| tail(ListKind::Main));
             let handle = tail(ListKind::First).or_else(unsorted)?;
@@ -175,10 +217,10 @@ impl Cache {
         None
     }
 
-    /// The item that expires soonest among those at the tail of a class's list. The later half of them moves to the
+    /// The item that expires soonest among those at the tail of a bin's list. The later half of them moves to the
     /// front, so items that expire soon gather at the tail.
-    fn ending_soonest(&mut self, class: ClassId) -> Option<Handle> {
-        let tail = self.lists.tail(ListId::new(class, ListKind::First));
+    fn ending_soonest(&mut self, bin: Bin) -> Option<Handle> {
+        let tail = self.lists.tail(ListId::new(bin, ListKind::First));
         let items = std::iter::successors(tail, |&item| self.slab.previous(item).some());
         let mut compared = [(Time(u64::MAX), Handle::NONE); COMPARED_ITEMS_MAX];
         let mut count = 0;

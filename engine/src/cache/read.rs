@@ -18,11 +18,13 @@ impl Cache {
     pub fn get(&mut self, key: &Key<'_>, now: Time) -> Option<Item<'_>> {
         let Some(handle) = self.find_live(key, now) else {
             self.stats.misses += 1;
+            if self.is_divided() {
+                self.count_miss(key);
+            }
             return None;
         };
         let meta = self.slab.meta(handle);
-        self.stats.hits += 1;
-        self.touch_item(handle, meta);
+        self.hit(handle, meta);
         // A use changes only flags that no reader looks at.
         Some(self.item_with(handle, meta))
     }
@@ -234,7 +236,7 @@ impl Cache {
                 count += 1;
             }
         }
-        if self.lists.queues() != Queues::Fifo {
+        if self.lists.only_queues() != Some(Queues::Fifo) {
             for &handle in &candidates[..count] {
                 self.slab.prefetch_neighbours(handle);
             }

@@ -1,5 +1,5 @@
 //! S3-FIFO (Yang, Zhang, Qiu, Yue, Rashmi: "FIFO queues are all you need for cache eviction", SOSP
-//! 2023), per slab class.
+//! 2023), per bin.
 //!
 //! ```text
 //!                    used: bit cleared                used: bit cleared
@@ -13,15 +13,15 @@
 //! A use sets a bit in the item's header and moves nothing. The paper counts up to three uses; one bit
 //! loses up to one and a half percent points of hits where popularity never changes, and wins up to three
 //! where it does (`benches/benches/engine_hit_ratio.rs` has such traffic). The first list is a tenth of
-//! a class's items, as in the paper; longer while nothing has come to the main list.
+//! a bin's items, as in the paper; longer while nothing has come to the main list.
 
 use crate::item::Meta;
 use crate::limits::{EVICTION_REINSERTS_MAX, EVICTION_SKIPS_MAX};
 use crate::order::{ListId, ListKind, Lists};
-use crate::slab::{ClassId, Handle, Slab};
+use crate::slab::{Bin, Handle, Slab};
 
-/// The first list should have this fraction of a class's items.
-pub(crate) const FIRST_SHARE: usize = 10;
+/// The first list should have this fraction of a bin's items.
+pub(crate) const FIRST_DIVISOR: usize = 10;
 
 /// An item is used. Writes only where it was not used before.
 #[inline]
@@ -31,11 +31,11 @@ pub(super) fn touch(slab: &mut Slab, handle: Handle, meta: Meta) {
     }
 }
 
-/// The next item of a class to be evicted: the first at the tails that was not used. After
+/// The next item of a bin to be evicted: the first at the tails that was not used. After
 /// `EVICTION_REINSERTS_MAX` used ones, the next is evicted whether it was used or not.
-pub(super) fn victim(lists: &mut Lists, slab: &mut Slab, class: ClassId) -> Option<Handle> {
+pub(super) fn victim(lists: &mut Lists, slab: &mut Slab, bin: Bin) -> Option<Handle> {
     for step in 0..EVICTION_REINSERTS_MAX + EVICTION_SKIPS_MAX {
-        let list = next_list(lists, class);
+        let list = next_list(lists, bin);
         let tail = lists.tail(list)?;
         let meta = slab.meta(tail);
         let is_spared = meta.has(Meta::USED) && step < EVICTION_REINSERTS_MAX;
@@ -63,11 +63,11 @@ pub(super) fn is_tail_idle(lists: &mut Lists, slab: &mut Slab, list: ListId) -> 
 }
 
 /// The list whose tail is next.
-fn next_list(lists: &Lists, class: ClassId) -> ListId {
-    let first = ListId::new(class, ListKind::First);
-    let main = ListId::new(class, ListKind::Main);
+fn next_list(lists: &Lists, bin: Bin) -> ListId {
+    let first = ListId::new(bin, ListKind::First);
+    let main = ListId::new(bin, ListKind::Main);
     let (first_count, main_count) = (lists.count(first), lists.count(main));
-    let is_long = first_count * FIRST_SHARE > first_count + main_count;
+    let is_long = first_count * FIRST_DIVISOR > first_count + main_count;
     if is_long || main_count == 0 {
         first
     } else {
@@ -77,7 +77,7 @@ fn next_list(lists: &Lists, class: ClassId) -> ListId {
 
 /// An item that was used stays, and starts anew in the main list.
 fn move_on(lists: &mut Lists, slab: &mut Slab, list: ListId, handle: Handle) {
-    let main = ListId::new(list.class(), ListKind::Main);
+    let main = ListId::new(list.bin(), ListKind::Main);
     match list.kind() {
         ListKind::First => {
             lists.remove(slab, list, handle);

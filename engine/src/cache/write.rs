@@ -134,7 +134,7 @@ impl Cache {
         (layout, class): (Layout, ClassId),
     ) -> Result<(), StoreError> {
         let generation = self.handle_generation;
-        let handle = self.allocate(class)?;
+        let handle = self.allocate(self.bin_for(key, class))?;
         self.slab.set_meta(
             handle,
             Meta::item(layout.key_len, value.len(), layout.flags),
@@ -163,7 +163,7 @@ impl Cache {
         deadline: Option<Time>,
         attributes: &Attributes,
     ) -> Result<(), StoreError> {
-        let chain = self.chain_from(value)?;
+        let chain = self.chain_from(self.share_of(key), value)?;
         self.commit(key, chain, deadline, attributes)?;
         self.count_write(is_replaced);
         Ok(())
@@ -316,10 +316,7 @@ impl Cache {
         self.pin_item(handle);
         let mut entered = Err(Full);
         while entered.is_err()
-            && (self.grow_limit(Need::Growth)
-                || self.give_up_page()
-                || self.drop_flushed()
-                || self.grow_limit(Need::LastResort))
+            && (self.grow_limit(Need::Growth) || self.find_any_room(self.share_of(key)))
         {
             entered = self
                 .index

@@ -390,7 +390,9 @@ mod tests {
                 Meta::VERSION | Meta::TTL_FAR | Meta::CHAIN,
             ] {
                 let mut slab = Slab::new(1).expect("address space");
-                let handle = slab.allocate(ClassId::SEGMENT_LARGE).expect("a page");
+                let handle = slab
+                    .allocate(ClassId::SEGMENT_LARGE.into())
+                    .expect("a page");
                 let chain = Segments {
                     first: handle,
                     last: Handle(9),

@@ -14,12 +14,12 @@
 
 use crate::Time;
 use crate::item::Meta;
-use crate::order::id::ListId;
+use crate::order::id::{LISTS_PER_SHARE, ListId};
 use crate::slab::{Handle, Slab};
 
 /// Marks kept per list.
 const MARKS_MAX: usize = 48;
-/// Least number of bytes between two marks, and
+/// Least number of bytes between two marks, for each share, and
 const INTERVAL_MIN: u64 = 64 * 1024;
 /// how many are made in a turn over all items, about.
 const MARKS_PER_TURNOVER: u64 = 32;
@@ -78,6 +78,10 @@ impl Ages {
         }
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&*self.marks)
+    }
+
     /// Keeps marks for `lists_count` lists; added and removed lists are empty.
     pub(super) fn resize(&mut self, lists_count: usize) {
         let mut marks = std::mem::take(&mut self.marks).into_vec();
@@ -129,7 +133,9 @@ impl Ages {
             marks[self.count] = head;
         }
         self.count += 1;
-        self.due = self.clock + (bytes as u64 / MARKS_PER_TURNOVER).max(INTERVAL_MIN);
+        let shares_count = self.marks.len().div_ceil(LISTS_PER_SHARE) as u64;
+        self.due =
+            self.clock + (bytes as u64 / MARKS_PER_TURNOVER).max(INTERVAL_MIN * shares_count);
     }
 
     /// Moves the marks at `from` to `to`; false if there are none.

@@ -3,7 +3,6 @@
 //! Each list has a cursor at the last item that was passed. Like an age mark, it moves to the next older item when
 //! that one leaves its place. An item that is put at the head is therefore ahead of the cursor again.
 
-use super::id::LISTS_COUNT;
 use super::{ListId, Lists};
 use crate::item::Meta;
 use crate::slab::{Handle, Slab};
@@ -18,8 +17,8 @@ pub(super) struct Cursor {
 impl Lists {
     /// Puts the cursors before the tails.
     pub(crate) fn begin_walk(&mut self) {
-        let mut cursors = vec![Cursor::at(0); LISTS_COUNT];
-        for list in ListId::all() {
+        let mut cursors = vec![Cursor::at(0); self.lists.len()];
+        for list in self.all() {
             let idle_bytes = self.tail_idle(list).map_or(0, |idle| idle.max);
             cursors[list.index()] = Cursor::at(self.clock() - idle_bytes);
         }
@@ -42,7 +41,8 @@ impl Lists {
             Some(passed) => slab.previous(passed).some(),
             None => self.tail(list),
         };
-        let unfinished = ListId::all()
+        let unfinished = self
+            .all()
             .map(|list| (list, self.cursors[list.index()]))
             .filter(|&(list, cursor)| ahead(list, cursor.passed).is_some());
         let Some((list, before)) = unfinished.min_by_key(|(_, cursor)| cursor.used_since) else {

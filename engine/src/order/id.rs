@@ -1,8 +1,9 @@
-//! Names of lists: each slab class has one list of every kind.
+//! Names of lists: each bin has one list of every kind.
 
-use crate::slab::{CLASSES_COUNT, ClassId};
+use crate::ShareId;
+use crate::slab::{Bin, CLASSES_COUNT};
 
-/// The kinds of list that a class has.
+/// The kinds of list that a bin has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ListKind {
     /// The list for new items: S3-FIFO's small queue. Under LRU it is the only list. Under a policy that keeps some
@@ -12,8 +13,8 @@ pub(crate) enum ListKind {
     Main,
 }
 
-/// Number of lists, of all classes and kinds.
-pub(super) const LISTS_COUNT: usize = ListKind::COUNT * CLASSES_COUNT;
+/// The lists of all kinds that a share has.
+pub(super) const LISTS_PER_SHARE: usize = ListKind::COUNT * CLASSES_COUNT;
 
 impl ListKind {
     /// Number of kinds.
@@ -28,23 +29,23 @@ impl ListKind {
     }
 }
 
-/// A list of one class and kind.
+/// A list of one bin and kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ListId {
-    class: ClassId,
+    bin: Bin,
     kind: ListKind,
 }
 
 impl ListId {
     #[inline]
-    pub(crate) const fn new(class: ClassId, kind: ListKind) -> Self {
-        Self { class, kind }
+    pub(crate) const fn new(bin: Bin, kind: ListKind) -> Self {
+        Self { bin, kind }
     }
 
-    /// The class of the chunks that its items' departure frees.
+    /// The bin of the chunks that its items' departure frees.
     #[inline]
-    pub(crate) const fn class(self) -> ClassId {
-        self.class
+    pub(crate) const fn bin(self) -> Bin {
+        self.bin
     }
 
     #[inline]
@@ -52,23 +53,25 @@ impl ListId {
         self.kind
     }
 
-    /// The lists of a class.
-    pub(crate) fn of_class(class: ClassId) -> impl Iterator<Item = Self> {
+    /// The lists of a bin.
+    pub(crate) fn of_bin(bin: Bin) -> impl Iterator<Item = Self> {
         ListKind::ALL
             .into_iter()
-            .map(move |kind| Self::new(class, kind))
+            .map(move |kind| Self::new(bin, kind))
     }
 
-    /// All lists, in the order of their places.
-    pub(crate) fn all() -> impl Iterator<Item = Self> {
+    /// The lists of a share, in the order of their places.
+    pub(crate) fn of_share(share: ShareId) -> impl Iterator<Item = Self> {
         ListKind::ALL
             .into_iter()
-            .flat_map(|kind| ClassId::all().map(move |class| Self::new(class, kind)))
+            .flat_map(move |kind| Bin::all_of(share).map(move |bin| Self::new(bin, kind)))
     }
 
-    /// Its place among the lists: those of one kind lie together, the first kind's at the start.
+    /// Its place among the lists: those of one share lie together, and among these those of one kind.
     #[inline]
     pub(super) const fn index(self) -> usize {
-        self.kind as usize * CLASSES_COUNT + self.class.index()
+        self.bin.share.index() * LISTS_PER_SHARE
+            + self.kind as usize * CLASSES_COUNT
+            + self.bin.class.index()
     }
 }

@@ -140,7 +140,7 @@ mod tests {
         let class = ClassId::fitting(24).expect("small");
         let mut handles = Vec::new();
         for _ in 0..count {
-            let handle = slab.allocate(class).expect("room");
+            let handle = slab.allocate(class.into()).expect("room");
             slab.set_meta(handle, Meta::item(0, 0, 0));
             list.push_front(&mut slab, handle);
             list.check_integrity(&slab);

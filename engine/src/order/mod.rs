@@ -1,4 +1,4 @@
-//! The order in which items are evicted: lists per slab class, with marks that tell how long ago their items
+//! The order in which items are evicted: lists per bin, with marks that tell how long ago their items
 //! were added or moved to the front.
 
 mod ages;
@@ -11,17 +11,17 @@ mod pass;
 use ages::Ages;
 pub(crate) use ages::Idle;
 use cursors::Cursor;
-use id::LISTS_COUNT;
+use id::LISTS_PER_SHARE;
 pub(crate) use id::{ListId, ListKind};
 use list::List;
 pub(crate) use pass::UnusedSince;
 
-use crate::Time;
 use crate::item::{Meta, Stored};
 use crate::limits::PAGE_BYTES;
-use crate::slab::{CLASSES_COUNT, ClassId, Handle, Slab};
+use crate::slab::{Bin, CLASSES_COUNT, Handle, Slab};
+use crate::{ShareId, Time};
 
-/// Which lists a class has, and what for.
+/// Which lists a bin has, and what for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Queues {
     /// One, in the order of use.
@@ -41,54 +41,95 @@ impl Queues {
     }
 }
 
-/// The lists of all classes, and a clock that counts what is put at their heads.
+/// The lists of all bins, and a clock that counts what is put at their heads.
 pub(crate) struct Lists {
-    lists: [List; LISTS_COUNT],
+    lists: Vec<List>,
     ages: Ages,
-    queues: Queues,
+    /// Of each share.
+    queues: Vec<Queues>,
+    /// The same while there is one share.
+    only_queues: Option<Queues>,
     /// One for each list during a walk.
     cursors: Vec<Cursor>,
     pass: Option<pass::Pass>,
 }
 
 impl Lists {
-    /// Bytes beside the struct's own.
+    /// Bytes beside the struct's own, at the start.
     pub(crate) const fn bytes_for(queues: Queues) -> usize {
-        queues.kinds_count() * CLASSES_COUNT * Ages::BYTES_PER_LIST
+        LISTS_PER_SHARE * size_of::<List>()
+            + queues.kinds_count() * CLASSES_COUNT * Ages::BYTES_PER_LIST
+    }
+
+    /// The same now.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of_val(&*self.lists) + self.ages.bytes()
     }
 
     pub(crate) fn new(queues: Queues) -> Self {
         Self {
-            lists: [List::EMPTY; LISTS_COUNT],
+            lists: vec![List::EMPTY; LISTS_PER_SHARE],
             ages: Ages::new(queues.kinds_count() * CLASSES_COUNT),
-            queues,
+            queues: vec![queues],
+            only_queues: Some(queues),
             cursors: Vec::new(),
             pass: None,
         }
     }
 
-    /// Which lists are in use.
-    #[inline]
-    pub(crate) fn queues(&self) -> Queues {
-        self.queues
+    /// Makes lists for so many shares, which are several.
+    pub(crate) fn divide(&mut self, shares_count: usize) {
+        self.only_queues = None;
+        self.queues.resize(shares_count, Queues::One);
+        self.lists
+            .resize(shares_count * LISTS_PER_SHARE, List::EMPTY);
+        self.ages.resize(self.lists.len());
+        if !self.cursors.is_empty() {
+            self.cursors
+                .resize(self.lists.len(), Cursor::at(self.clock()));
+        }
     }
 
-    /// Uses other lists from now on. Lists that are no longer used must be empty.
-    pub(crate) fn set_queues(&mut self, queues: Queues) {
-        self.queues = queues;
+    /// The shares that have lists.
+    pub(crate) fn shares(&self) -> impl Iterator<Item = ShareId> + use<> {
+        ShareId::all().take(self.queues.len())
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = ListId> + use<> {
+        self.shares().flat_map(ListId::of_share)
+    }
+
+    /// Which lists a share uses.
+    #[inline]
+    pub(crate) fn queues(&self, share: ShareId) -> Queues {
+        self.queues[share.index()]
+    }
+
+    /// The same for the default share; `None` if there are others.
+    #[inline(always)]
+    pub(crate) fn only_queues(&self) -> Option<Queues> {
+        self.only_queues
+    }
+
+    /// A share uses other lists from now on. Lists that are no longer used must be empty.
+    pub(crate) fn set_queues(&mut self, share: ShareId, queues: Queues) {
         let lists_count = queues.kinds_count() * CLASSES_COUNT;
         debug_assert!(
-            self.lists[lists_count..]
-                .iter()
-                .all(|list| list.count() == 0)
+            ListId::of_share(share)
+                .skip(lists_count)
+                .all(|list| self.count(list) == 0)
         );
-        self.ages.resize(lists_count);
+        self.queues[share.index()] = queues;
+        if let Some(only) = &mut self.only_queues {
+            *only = queues;
+            self.ages.resize(lists_count);
+        }
     }
 
-    /// The lists of a class that items go from.
-    pub(crate) fn losing(&self, class: ClassId) -> impl Iterator<Item = ListId> + '_ {
-        let is_parted = self.queues == Queues::Parted;
-        ListId::of_class(class).filter(move |list| !is_parted || list.kind() == ListKind::First)
+    /// The lists of a bin that items go from.
+    pub(crate) fn losing(&self, bin: Bin) -> impl Iterator<Item = ListId> + '_ {
+        let is_parted = self.queues(bin.share) == Queues::Parted;
+        ListId::of_bin(bin).filter(move |list| !is_parted || list.kind() == ListKind::First)
     }
 
     /// The last item of a list.
@@ -130,7 +171,7 @@ impl Lists {
         if meta.has(Meta::CHAIN | Meta::MARKED) || self.ages.is_due() {
             return self.move_to_front(slab, list, handle);
         }
-        self.ages.advance(list.class().chunk_bytes());
+        self.ages.advance(list.bin().chunk_bytes());
         self.lists[list.index()].move_to_front(slab, handle);
     }
 
@@ -151,7 +192,7 @@ impl Lists {
 
     /// Forgets all items.
     pub(crate) fn clear(&mut self) {
-        self.lists = [List::EMPTY; LISTS_COUNT];
+        self.lists.fill(List::EMPTY);
         self.ages.clear();
         self.pass = None;
         self.cursors.fill(Cursor::at(self.ages.clock()));
@@ -188,7 +229,7 @@ impl Lists {
 
     /// Panics unless all lists are whole and their marks in order.
     pub(crate) fn check_integrity(&self, slab: &Slab) {
-        for id in ListId::all() {
+        for id in self.all() {
             let list = &self.lists[id.index()];
             list.check_integrity(slab);
             if list.count() > 0 {
@@ -210,7 +251,7 @@ impl Lists {
             true => Stored::new(slab, handle, meta).len(),
             false => 0,
         };
-        let chunk_bytes = list.class().chunk_bytes();
+        let chunk_bytes = list.bin().chunk_bytes();
         self.ages.advance(chunk_bytes.max(segments_bytes));
     }
 
@@ -227,8 +268,10 @@ impl Lists {
     #[cold]
     fn mark_heads(&mut self, slab: &mut Slab) {
         let all_bytes = slab.in_use_count() * PAGE_BYTES;
-        let in_use = &self.lists[..self.queues.kinds_count() * CLASSES_COUNT];
-        let heads = in_use.iter().map(List::head);
+        let in_use_count = self
+            .only_queues
+            .map_or(self.lists.len(), |only| only.kinds_count() * CLASSES_COUNT);
+        let heads = self.lists[..in_use_count].iter().map(List::head);
         for head in heads.clone().filter_map(Handle::some) {
             let meta = slab.meta(head).with(Meta::MARKED);
             slab.set_meta(head, meta);
@@ -287,7 +330,7 @@ mod tests {
 
         fn list(which: usize) -> ListId {
             let class = ClassId::fitting([24, 64][which]).expect("small");
-            ListId::new(class, ListKind::First)
+            ListId::new(class.into(), ListKind::First)
         }
 
         fn nth(&self, which: usize, number: usize) -> Option<Handle> {
@@ -297,9 +340,9 @@ mod tests {
         }
 
         fn add(&mut self, which: usize) {
-            let handle = self.slab.allocate(Self::list(which).class()).expect("room");
+            let handle = self.slab.allocate(Self::list(which).bin()).expect("room");
             self.slab.set_meta(handle, Meta::item(0, 0, 0));
-            self.uses += Self::list(which).class().chunk_bytes() as u64;
+            self.uses += Self::list(which).bin().chunk_bytes() as u64;
             self.lists
                 .push_front(&mut self.slab, Self::list(which), handle);
             self.used_at[which].insert(handle, self.uses);
@@ -307,7 +350,7 @@ mod tests {
 
         fn touch(&mut self, which: usize, number: usize) {
             if let Some(handle) = self.nth(which, number) {
-                self.uses += Self::list(which).class().chunk_bytes() as u64;
+                self.uses += Self::list(which).bin().chunk_bytes() as u64;
                 self.lists
                     .move_to_front(&mut self.slab, Self::list(which), handle);
                 self.used_at[which].insert(handle, self.uses);
@@ -325,7 +368,7 @@ mod tests {
         fn relocate(&mut self, which: usize, number: usize) {
             if let Some(from) = self.nth(which, number) {
                 let list = Self::list(which);
-                let class = list.class();
+                let class = list.bin();
                 let to = self.slab.allocate(class).expect("room");
                 self.slab.copy((from, 0), (to, 0), class.chunk_bytes());
                 self.lists.replace(&mut self.slab, list, from, to);

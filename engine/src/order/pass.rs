@@ -24,7 +24,7 @@ impl Lists {
     pub(crate) fn begin_pass(&mut self, slab: &mut Slab) {
         self.pass_from(
             slab,
-            ListId::all().filter(|&list| self.count(list) > 0).collect(),
+            self.all().filter(|&list| self.count(list) > 0).collect(),
         );
     }
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use hashbrown::HashTable;
 
-use crate::cache::FIRST_SHARE;
+use crate::cache::FIRST_DIVISOR;
 use crate::eviction::Eviction;
 use crate::ghost::MEMORY_BYTES_PER_KEY;
 use crate::time::Time;
@@ -99,7 +99,7 @@ impl Miniature {
             _ => self.put(id, item, Place::Main),
         }
         while self.bytes() > capacity {
-            let is_long = self.queue(Place::Small).bytes * FIRST_SHARE > self.bytes();
+            let is_long = self.queue(Place::Small).bytes * FIRST_DIVISOR > self.bytes();
             match self.oldest(if is_long { Place::Small } else { Place::Main }) {
                 Entry {
                     id,

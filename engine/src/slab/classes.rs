@@ -22,6 +22,15 @@ const LARGE_SIZES: [usize; 4] = [8192, 16_384, 21_840, PAGE_BYTES];
 const TABLE: (usize, [u32; 128]) = build_sizes();
 const SIZES_COUNT: usize = TABLE.0;
 const SIZES: [u32; SIZES_COUNT] = trim_sizes();
+/// A division would take longer than the rest of an allocation.
+const CHUNKS_PER_PAGE: [usize; SIZES_COUNT] = {
+    let (mut counts, mut class) = ([0; SIZES_COUNT], 0);
+    while class < SIZES_COUNT {
+        counts[class] = PAGE_BYTES / SIZES[class] as usize;
+        class += 1;
+    }
+    counts
+};
 const SMALL_CLASSES: [u8; INLINE_ITEM_BYTES_MAX / 8 + 1] = build_small_classes();
 
 pub(crate) const CLASSES_COUNT: usize = SIZES_COUNT;
@@ -102,7 +111,7 @@ impl ClassId {
 
     #[inline]
     pub(crate) const fn chunks_per_page(self) -> usize {
-        PAGE_BYTES / self.chunk_bytes()
+        CHUNKS_PER_PAGE[self.0 as usize]
     }
 }
 

@@ -3,6 +3,7 @@
 //! This module allocates and frees chunks and gives typed access to their bytes. It knows nothing of
 //! eviction, nor whether anyone still needs a chunk.
 
+mod bin;
 mod classes;
 mod handle;
 mod lines;
@@ -10,9 +11,11 @@ mod pages;
 mod region;
 mod store;
 
+pub(crate) use bin::Bin;
 pub(crate) use classes::{CLASSES_COUNT, ClassId};
 pub(crate) use handle::Handle;
 pub(crate) use lines::{LINE_BYTES, LineId, PAGE_LINES};
+pub(crate) use pages::BINS_BYTES;
 #[cfg(test)]
 pub(crate) use region::HUGE_PAGE_BYTES;
 pub(crate) use region::Plain;

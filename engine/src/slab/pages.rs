@@ -1,4 +1,4 @@
-//! The page table and the page pool: which pages belong to which class, which to the index, and which are
+//! The page table and the page pool: which pages belong to which bin, which to the index, and which are
 //! free.
 //!
 //! The table lies outside the arena, 20 bytes per page of 64 KiB (0.03 %), so that no page has to be read to
@@ -24,19 +24,20 @@
 //! # Invariants
 //! 1. `resident = in use + free and resident + withheld`; only those can hold memory.
 //! 2. A page in use has `used > 0` chunks, except between `take` and its first allocation.
-//! 3. A page in use with a free chunk is in its class's partial list; a full or sealed one and the
+//! 3. A page in use with a free chunk is in its bin's partial list; a full or sealed one and the
 //!    index's in no list; a page that is not in use is in one pool list (free and resident, clean or
 //!    withheld) or above `untouched`.
 //! 4. `take` never makes `resident` exceed `resident_max`, and takes neither the last `reserve` pages below
-//!    that nor a withheld page. Those are for the index and for classes that have nothing else, withheld ones
+//!    that nor a withheld page. Those are for the index and for bins that have nothing else, withheld ones
 //!    last: they get a page as long as fewer than `resident_max` are in use.
 //! 5. A page that is being made resident, withheld or in use, is not discarded.
 
 use std::ops::Range;
 
-use crate::limits::{AHEAD_PAGES, PAGE_BYTES};
-use crate::slab::classes::{CLASSES_COUNT, ClassId};
+use crate::limits::{AHEAD_PAGES, PAGE_BYTES, SHARES_MAX};
 use crate::slab::region::HUGE_PAGE_BYTES;
+use crate::slab::{Bin, CLASSES_COUNT};
+use crate::{ShareId, Usage};
 
 /// Pages are made resident ahead of their use only if these are at most this fraction of the limit.
 const AHEAD_DIVISOR: usize = 8;
@@ -50,7 +51,7 @@ pub(super) const NO_CHUNK: u16 = u16::MAX;
 /// One page's entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Page {
-    /// Neighbours in the class's partial list; `next` alone in a pool list.
+    /// Neighbours in the bin's partial list; `next` alone in a pool list.
     pub(super) previous: u32,
     pub(super) next: u32,
     /// First free chunk, in units of 8 bytes from the page's start.
@@ -62,7 +63,7 @@ pub(super) struct Page {
     /// Chunks in use that may neither move nor be evicted.
     pub(super) pinned: u16,
     /// The owner, if in use.
-    pub(super) class: Option<ClassId>,
+    pub(super) bin: Option<Bin>,
     /// It is being emptied, so its free chunks are not handed out.
     pub(super) sealed: bool,
     /// The index has it; `previous` is its place there, and nothing else is used.
@@ -77,11 +78,34 @@ impl Page {
         bumped: 0,
         used: 0,
         pinned: 0,
-        class: None,
+        bin: None,
         sealed: false,
         is_index: false,
     };
 }
+
+const _: () = assert!(size_of::<Page>() == 20);
+
+/// The pages of one bin.
+#[derive(Clone, Copy)]
+struct BinPages {
+    /// The first of those with a free chunk.
+    partial: u32,
+    owned: u32,
+    /// In pages that hand chunks out.
+    free_chunks: u32,
+}
+
+impl BinPages {
+    const NONE: Self = Self {
+        partial: NO_PAGE,
+        owned: 0,
+        free_chunks: 0,
+    };
+}
+
+/// Bytes of the table for each share.
+pub(crate) const BINS_BYTES: usize = CLASSES_COUNT * size_of::<BinPages>();
 
 /// The number of the page at this place.
 #[expect(
@@ -99,12 +123,12 @@ pub(super) struct PageTable {
     pages: Vec<Page>,
     /// Pages of the whole arena.
     pages_count: usize,
-    partial: [u32; CLASSES_COUNT],
-    owned: [u32; CLASSES_COUNT],
-    /// Free chunks in pages that hand chunks out.
-    free_chunks: [u32; CLASSES_COUNT],
-    /// If set, only this class may take the last free page.
-    assigned_to: Option<ClassId>,
+    bins: Vec<BinPages>,
+    /// The pages of each share here, and in all caches.
+    by_share: [usize; SHARES_MAX],
+    usage: Option<Usage>,
+    /// If set, only this bin may take the last free page.
+    assigned_to: Option<Bin>,
     /// Free pages that `take` must leave.
     reserve: usize,
     /// Pages that the index has.
@@ -131,9 +155,9 @@ impl PageTable {
         Self {
             pages: Vec::with_capacity(pages_count),
             pages_count,
-            partial: [NO_PAGE; CLASSES_COUNT],
-            owned: [0; CLASSES_COUNT],
-            free_chunks: [0; CLASSES_COUNT],
+            bins: vec![BinPages::NONE; CLASSES_COUNT],
+            by_share: [0; SHARES_MAX],
+            usage: None,
             assigned_to: None,
             reserve: 0,
             index_count: 0,
@@ -148,6 +172,33 @@ impl PageTable {
         }
     }
 
+    pub(super) fn divide(&mut self, shares_count: usize, usage: &Usage) {
+        self.bins
+            .resize(shares_count * CLASSES_COUNT, BinPages::NONE);
+        if self.usage.replace(usage.clone()).is_none() {
+            usage.add(
+                ShareId::DEFAULT,
+                self.count_of(ShareId::DEFAULT).cast_signed(),
+            );
+        }
+    }
+
+    pub(super) fn count_of(&self, share: ShareId) -> usize {
+        self.by_share[share.index()]
+    }
+
+    fn count_page(&mut self, bin: Bin, change: i8) {
+        let (owned, of_share) = (
+            &mut self.bins[bin.index()].owned,
+            &mut self.by_share[bin.share.index()],
+        );
+        *owned = owned.wrapping_add_signed(change.into());
+        *of_share = of_share.wrapping_add_signed(change.into());
+        self.usage
+            .iter()
+            .for_each(|usage| usage.add(bin.share, change.into()));
+    }
+
     #[inline]
     pub(super) fn get(&self, page: u32) -> &Page {
         &self.pages[page as usize]
@@ -158,16 +209,16 @@ impl PageTable {
         &mut self.pages[page as usize]
     }
 
-    /// A page of `class` with a free chunk.
+    /// A page of `bin` with a free chunk.
     #[inline]
-    pub(super) fn partial(&self, class: ClassId) -> Option<u32> {
-        let page = self.partial[class.index()];
+    pub(super) fn partial(&self, bin: Bin) -> Option<u32> {
+        let page = self.bins[bin.index()].partial;
         (page != NO_PAGE).then_some(page)
     }
 
-    /// The pages of `class` with a free chunk, but for a sealed one.
-    pub(super) fn partials(&self, class: ClassId) -> impl Iterator<Item = u32> + '_ {
-        self.list(self.partial[class.index()])
+    /// The pages of `bin` with a free chunk, but for a sealed one.
+    pub(super) fn partials(&self, bin: Bin) -> impl Iterator<Item = u32> + '_ {
+        self.list(self.bins[bin.index()].partial)
     }
 
     /// The pages of the list that starts with this one.
@@ -176,26 +227,26 @@ impl PageTable {
         std::iter::successors(some(head), move |&page| some(self.get(page).next))
     }
 
-    /// Pages that `class` owns.
-    pub(super) fn owned_count(&self, class: ClassId) -> usize {
-        self.owned[class.index()] as usize
+    /// Pages that `bin` owns.
+    pub(super) fn owned_count(&self, bin: Bin) -> usize {
+        self.bins[bin.index()].owned as usize
     }
 
-    /// Free chunks in the pages of `class`, except those of a sealed one.
-    pub(super) fn free_chunks_count(&self, class: ClassId) -> usize {
-        self.free_chunks[class.index()] as usize
+    /// Free chunks in the pages of `bin`, except those of a sealed one.
+    pub(super) fn free_chunks_count(&self, bin: Bin) -> usize {
+        self.bins[bin.index()].free_chunks as usize
     }
 
-    /// A chunk of an unsealed page of `class` was handed out.
+    /// A chunk of an unsealed page of `bin` was handed out.
     #[inline]
-    pub(super) fn count_allocated(&mut self, class: ClassId) {
-        self.free_chunks[class.index()] -= 1;
+    pub(super) fn count_allocated(&mut self, bin: Bin) {
+        self.bins[bin.index()].free_chunks -= 1;
     }
 
-    /// Chunks of an unsealed page of `class` came back.
+    /// Chunks of an unsealed page of `bin` came back.
     #[inline]
-    pub(super) fn count_freed(&mut self, class: ClassId, count: u16) {
-        self.free_chunks[class.index()] += u32::from(count);
+    pub(super) fn count_freed(&mut self, bin: Bin, count: u16) {
+        self.bins[bin.index()].free_chunks += u32::from(count);
     }
 
     pub(super) fn keep_reserve(&mut self, pages_count: usize) {
@@ -213,9 +264,9 @@ impl PageTable {
         self.in_use_count > self.resident_max.saturating_sub(self.reserve)
     }
 
-    /// Keeps the last free page for a class, until it takes one or the page is discarded.
-    pub(super) fn assign_page(&mut self, class: ClassId) {
-        self.assigned_to = Some(class);
+    /// Keeps the last free page for a bin, until it takes one or the page is discarded.
+    pub(super) fn assign_page(&mut self, bin: Bin) {
+        self.assigned_to = Some(bin);
     }
 
     /// Lets anybody take the last free page; false if anybody could.
@@ -225,34 +276,31 @@ impl PageTable {
 
     /// Keeps a page from handing chunks out, until it is empty or unsealed.
     pub(super) fn seal(&mut self, page: u32) {
-        let (class, free_count) = self.owner_and_free(page);
+        let (bin, free_count) = self.owner_and_free(page);
         assert!(!self.get(page).sealed);
         self.get_mut(page).sealed = true;
         if free_count > 0 {
-            self.unlink_partial(page, class);
-            self.free_chunks[class.index()] -= free_count;
+            self.unlink_partial(page, bin);
+            self.bins[bin.index()].free_chunks -= free_count;
         }
     }
 
     /// Undoes `seal`.
     pub(super) fn unseal(&mut self, page: u32) {
-        let (class, free_count) = self.owner_and_free(page);
+        let (bin, free_count) = self.owner_and_free(page);
         assert!(self.get(page).sealed);
         self.get_mut(page).sealed = false;
         if free_count > 0 {
-            self.link_partial(page, class);
-            self.free_chunks[class.index()] += free_count;
+            self.link_partial(page, bin);
+            self.bins[bin.index()].free_chunks += free_count;
         }
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "a page has few chunks")]
-    fn owner_and_free(&self, page: u32) -> (ClassId, u32) {
+    fn owner_and_free(&self, page: u32) -> (Bin, u32) {
         let entry = self.get(page);
-        let class = entry.class.expect("a page in use has an owner");
-        (
-            class,
-            class.chunks_per_page() as u32 - u32::from(entry.used),
-        )
+        let bin = entry.bin.expect("a page in use has an owner");
+        (bin, bin.chunks_per_page() as u32 - u32::from(entry.used))
     }
 
     pub(super) fn in_use_count(&self) -> usize {
@@ -290,38 +338,38 @@ impl PageTable {
         self.resident_max = pages_count.min(self.pages_count);
     }
 
-    /// Gives a free page to `class`, with all chunks free.
-    pub(super) fn take(&mut self, class: ClassId) -> Option<u32> {
-        let assigned = usize::from(self.assigned_to.is_some_and(|assigned| assigned != class));
-        self.take_but(assigned + self.reserve + self.withheld_count, class)
+    /// Gives a free page to `bin`, with all chunks free.
+    pub(super) fn take(&mut self, bin: Bin) -> Option<u32> {
+        let assigned = usize::from(self.assigned_to.is_some_and(|assigned| assigned != bin));
+        self.take_but(assigned + self.reserve + self.withheld_count, bin)
     }
 
     /// As `take`, but also takes pages of the reserve, assigned and withheld ones. The first access to a
     /// withheld page may have to wait for the system.
-    pub(super) fn take_reserved(&mut self, class: ClassId) -> Option<u32> {
-        self.take_but(0, class)
+    pub(super) fn take_reserved(&mut self, bin: Bin) -> Option<u32> {
+        self.take_but(0, bin)
     }
 
     /// As `take`, if that leaves half of the reserve.
-    pub(super) fn take_ahead(&mut self, class: ClassId) -> Option<u32> {
-        self.take_but(self.reserve.div_ceil(2) + self.withheld_count, class)
+    pub(super) fn take_ahead(&mut self, bin: Bin) -> Option<u32> {
+        self.take_but(self.reserve.div_ceil(2) + self.withheld_count, bin)
     }
 
     /// Takes a page if that leaves `kept` others.
     #[expect(clippy::cast_possible_truncation, reason = "a page has few chunks")]
-    fn take_but(&mut self, kept: usize, class: ClassId) -> Option<u32> {
+    fn take_but(&mut self, kept: usize, bin: Bin) -> Option<u32> {
         let page = self.take_free(kept)?;
-        self.get_mut(page).class = Some(class);
-        if self.assigned_to == Some(class) {
+        self.get_mut(page).bin = Some(bin);
+        if self.assigned_to == Some(bin) {
             self.assigned_to = None;
         }
-        self.owned[class.index()] += 1;
-        self.free_chunks[class.index()] += class.chunks_per_page() as u32;
-        self.link_partial(page, class);
+        self.count_page(bin, 1);
+        self.bins[bin.index()].free_chunks += bin.chunks_per_page() as u32;
+        self.link_partial(page, bin);
         Some(page)
     }
 
-    /// Gives a free page to the index, as `take_reserved` does to a class.
+    /// Gives a free page to the index, as `take_reserved` does to a bin.
     pub(super) fn take_for_index(&mut self) -> Option<u32> {
         let page = self.take_free(0)?;
         self.get_mut(page).is_index = true;
@@ -411,12 +459,12 @@ impl PageTable {
         let entry = *self.get(page);
         assert!(entry.used == 0);
         assert!(entry.pinned == 0);
-        let class = entry.class.expect("a page in use has an owner");
+        let bin = entry.bin.expect("a page in use has an owner");
         if !entry.sealed {
-            self.unlink_partial(page, class);
-            self.free_chunks[class.index()] -= class.chunks_per_page() as u32;
+            self.unlink_partial(page, bin);
+            self.bins[bin.index()].free_chunks -= bin.chunks_per_page() as u32;
         }
-        self.owned[class.index()] -= 1;
+        self.count_page(bin, -1);
         self.give_back(page);
     }
 
@@ -458,23 +506,23 @@ impl PageTable {
     }
 
     /// Puts a page that just got a free chunk where `partial` finds it.
-    pub(super) fn link_partial(&mut self, page: u32, class: ClassId) {
-        let head = self.partial[class.index()];
+    pub(super) fn link_partial(&mut self, page: u32, bin: Bin) {
+        let head = self.bins[bin.index()].partial;
         let entry = self.get_mut(page);
         entry.previous = NO_PAGE;
         entry.next = head;
         if head != NO_PAGE {
             self.get_mut(head).previous = page;
         }
-        self.partial[class.index()] = page;
+        self.bins[bin.index()].partial = page;
     }
 
     /// Removes a page that has no free chunk any more.
-    pub(super) fn unlink_partial(&mut self, page: u32, class: ClassId) {
+    pub(super) fn unlink_partial(&mut self, page: u32, bin: Bin) {
         let Page { previous, next, .. } = *self.get(page);
         if previous == NO_PAGE {
-            debug_assert!(self.partial[class.index()] == page);
-            self.partial[class.index()] = next;
+            debug_assert!(self.bins[bin.index()].partial == page);
+            self.bins[bin.index()].partial = next;
         } else {
             self.get_mut(previous).next = next;
         }
@@ -506,31 +554,31 @@ impl PageTable {
         let resident_free = list(self.resident_free);
         let clean = list(self.clean);
         let withheld = list(self.withheld);
-        for class in ClassId::all() {
-            list(self.partial[class.index()]);
+        for bin in &self.bins {
+            list(bin.partial);
         }
         let mut in_use = 0;
-        let (mut owned, mut sealed_count) = ([0; CLASSES_COUNT], 0);
-        let mut free_chunks = [0; CLASSES_COUNT];
+        let (mut owned, mut sealed_count) = (vec![0; self.bins.len()], 0);
+        let mut free_chunks = vec![0; self.bins.len()];
         let mut of_index = 0;
         for (index, page) in self.pages.iter().enumerate() {
             if page.is_index {
-                assert!(page.class.is_none());
+                assert!(page.bin.is_none());
                 assert!(!listed[index], "page of the index is in a list");
                 (in_use, of_index) = (in_use + 1, of_index + 1);
                 continue;
             }
-            let Some(class) = page.class else {
+            let Some(bin) = page.bin else {
                 assert!(listed[index], "page is lost");
                 assert!(page.used == 0);
                 continue;
             };
             in_use += 1;
-            owned[class.index()] += 1;
-            let free = class.chunks_per_page() - usize::from(page.used);
+            owned[bin.index()] += 1;
+            let free = bin.chunks_per_page() - usize::from(page.used);
             sealed_count += usize::from(page.sealed);
             if !page.sealed {
-                free_chunks[class.index()] += u32::try_from(free).expect("few");
+                free_chunks[bin.index()] += u32::try_from(free).expect("few");
             }
             let is_partial = free > 0 && !page.sealed;
             assert!(page.used > 0, "empty page in use");
@@ -538,8 +586,14 @@ impl PageTable {
             assert_eq!(is_partial, listed[index], "page is in the wrong list");
         }
         assert!(sealed_count <= 1, "pages were left half empty");
-        assert_eq!(free_chunks, self.free_chunks, "free chunks");
-        assert_eq!(owned, self.owned, "pages per class");
+        assert!(
+            self.bins.iter().map(|bin| bin.free_chunks).eq(free_chunks),
+            "free chunks"
+        );
+        assert!(
+            self.bins.iter().map(|bin| bin.owned).eq(owned),
+            "pages per bin"
+        );
         assert_eq!(of_index, self.index_count, "pages of the index");
         assert_eq!(in_use, self.in_use_count, "pages in use");
         assert_eq!(

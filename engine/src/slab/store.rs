@@ -11,7 +11,7 @@
 //! ```
 //!
 //! # Invariants
-//! 1. A chunk lies inside its page, at a multiple of the class's size from the page's start.
+//! 1. A chunk lies inside its page, at a multiple of the bin's size from the page's start.
 //! 2. A page's free list holds exactly the chunks below `bumped` whose kind is free.
 //! 3. Freed chunks are never read as anything else: debug builds overwrite them.
 
@@ -19,11 +19,12 @@ use rustix::io::Errno;
 
 use crate::item::{Kind, Meta};
 use crate::limits::{AHEAD_PAGES, NODE_BYTES, PAGE_BYTES};
-use crate::slab::classes::ClassId;
 use crate::slab::handle::{HANDLE_UNIT, Handle};
 use crate::slab::lines::LINE_BYTES;
 use crate::slab::pages::{NO_CHUNK, Page, PageTable};
 use crate::slab::region::{Plain, Populate, Region, Span};
+use crate::slab::{Bin, ClassId};
+use crate::{ShareId, Usage};
 
 /// Bytes of side table per page.
 pub(crate) const PAGE_TABLE_ENTRY_BYTES: usize = size_of::<Page>();
@@ -82,10 +83,9 @@ impl Slab {
         }
     }
 
-    /// How much higher the limit must be for that, if the next chunk of `class` needs a page.
-    #[inline]
-    pub(crate) fn lacking_bytes_ahead(&self, class: ClassId) -> usize {
-        match self.pages.partial(class).is_none() && self.populator.is_some() {
+    /// How much higher the limit must be for that.
+    pub(crate) fn lacking_bytes_ahead(&self) -> usize {
+        match self.populator.is_some() {
             true => self.pages.lacking_to_populate() * PAGE_BYTES,
             false => 0,
         }
@@ -105,42 +105,53 @@ impl Slab {
         self.pages.keep_reserve(pages_count);
     }
 
-    /// A chunk from the class's pages, else from a page of the pool; `None` when both are empty.
+    /// Makes bins for so many shares, whose pages it counts in `usage` from now on.
+    pub(crate) fn divide(&mut self, shares_count: usize, usage: &Usage) {
+        self.pages.divide(shares_count, usage);
+    }
+
+    /// A chunk from the pages that the bin has.
+    #[inline(always)]
+    pub(crate) fn allocate_free(&mut self, bin: Bin) -> Option<Handle> {
+        Some(self.allocate_in(self.pages.partial(bin)?, bin))
+    }
+
+    /// A chunk from the bin's pages, else from a page of the pool; `None` when both are empty.
     /// Its content is undefined. O(1).
     #[inline]
-    pub(crate) fn allocate(&mut self, class: ClassId) -> Option<Handle> {
-        let page = match self.pages.partial(class) {
+    pub(crate) fn allocate(&mut self, bin: Bin) -> Option<Handle> {
+        let page = match self.pages.partial(bin) {
             Some(page) => page,
             None => {
                 self.populate_ahead();
-                self.pages.take(class)?
+                self.pages.take(bin)?
             }
         };
-        Some(self.allocate_in(page, class))
+        Some(self.allocate_in(page, bin))
     }
 
     /// For when `allocate` finds no chunk: also takes a page of the reserve.
-    pub(crate) fn allocate_reserved(&mut self, class: ClassId) -> Option<Handle> {
-        debug_assert!(self.pages.partial(class).is_none());
+    pub(crate) fn allocate_reserved(&mut self, bin: Bin) -> Option<Handle> {
+        debug_assert!(self.pages.partial(bin).is_none());
         self.populate_ahead();
-        let page = self.pages.take_reserved(class)?;
-        Some(self.allocate_in(page, class))
+        let page = self.pages.take_reserved(bin)?;
+        Some(self.allocate_in(page, bin))
     }
 
     /// As `allocate_reserved`, but only if half of the reserve is left. The caller has another page emptied
     /// to refill it.
-    pub(crate) fn allocate_ahead(&mut self, class: ClassId) -> Option<Handle> {
-        debug_assert!(self.pages.partial(class).is_none());
-        let page = self.pages.take_ahead(class)?;
-        Some(self.allocate_in(page, class))
+    pub(crate) fn allocate_ahead(&mut self, bin: Bin) -> Option<Handle> {
+        debug_assert!(self.pages.partial(bin).is_none());
+        let page = self.pages.take_ahead(bin)?;
+        Some(self.allocate_in(page, bin))
     }
 
     #[inline]
-    fn allocate_in(&mut self, page: u32, class: ClassId) -> Handle {
+    fn allocate_in(&mut self, page: u32, bin: Bin) -> Handle {
         let start = page_offset(page);
         let entry = self.pages.get_mut(page);
         let offset = if entry.free == NO_CHUNK {
-            let offset = start + usize::from(entry.bumped) * class.chunk_bytes();
+            let offset = start + usize::from(entry.bumped) * bin.chunk_bytes();
             entry.bumped += 1;
             offset
         } else {
@@ -150,10 +161,10 @@ impl Slab {
             offset
         };
         entry.used += 1;
-        let is_full = usize::from(entry.used) == class.chunks_per_page();
-        self.pages.count_allocated(class);
+        let is_full = usize::from(entry.used) == bin.chunks_per_page();
+        self.pages.count_allocated(bin);
         if is_full {
-            self.pages.unlink_partial(page, class);
+            self.pages.unlink_partial(page, bin);
         }
         Handle::from_offset(offset)
     }
@@ -162,12 +173,12 @@ impl Slab {
     #[inline]
     pub(crate) fn free(&mut self, handle: Handle) {
         let page = page_of(handle);
-        let class = self.class_of(handle);
+        let bin = self.bin_of(handle);
         let offset = handle.offset();
         if cfg!(debug_assertions) {
             assert!(self.meta(handle).kind() != Kind::Free, "chunk freed twice");
             self.region
-                .bytes_mut(offset, class.chunk_bytes())
+                .bytes_mut(offset, bin.chunk_bytes())
                 .fill(POISON);
         }
         let entry = self.pages.get_mut(page);
@@ -175,13 +186,13 @@ impl Slab {
         self.region
             .write_u32(offset + NEXT_AT, u32::from(entry.free));
         entry.free = unit_in_page(handle);
-        let was_full = usize::from(entry.used) == class.chunks_per_page();
+        let was_full = usize::from(entry.used) == bin.chunks_per_page();
         entry.used -= 1;
         let (empty, sealed) = (entry.used == 0, entry.sealed);
         if !sealed {
-            self.pages.count_freed(class, 1);
+            self.pages.count_freed(bin, 1);
             if was_full {
-                self.pages.link_partial(page, class);
+                self.pages.link_partial(page, bin);
             }
         }
         if empty {
@@ -206,12 +217,12 @@ impl Slab {
         self.pages.get(page_of(handle)).sealed
     }
 
-    /// Keeps the last free page for a class, until it takes one or the page is discarded.
-    pub(crate) fn assign_page(&mut self, class: ClassId) {
-        self.pages.assign_page(class);
+    /// Keeps the last free page for a bin, until it takes one or the page is discarded.
+    pub(crate) fn assign_page(&mut self, bin: Bin) {
+        self.pages.assign_page(bin);
     }
 
-    /// Lets any class take the last free page; false if any could.
+    /// Lets any bin take the last free page; false if any could.
     pub(crate) fn unassign_page(&mut self) -> bool {
         self.pages.unassign_page()
     }
@@ -221,16 +232,16 @@ impl Slab {
         self.pages.has_free()
     }
 
-    /// Free chunks of a class, except those of a sealed page.
-    pub(crate) fn free_chunks_count(&self, class: ClassId) -> usize {
-        self.pages.free_chunks_count(class)
+    /// Free chunks of a bin, except those of a sealed page.
+    pub(crate) fn free_chunks_count(&self, bin: Bin) -> usize {
+        self.pages.free_chunks_count(bin)
     }
 
-    /// The first chunk of the emptiest page without pinned chunks, among `pages_max` pages of a class that
+    /// The first chunk of the emptiest page without pinned chunks, among `pages_max` pages of a bin that
     /// have free chunks.
-    pub(crate) fn emptiest_page(&self, class: ClassId, pages_max: usize) -> Option<Handle> {
+    pub(crate) fn emptiest_page(&self, bin: Bin, pages_max: usize) -> Option<Handle> {
         let unpinned = |&page: &u32| self.pages.get(page).pinned == 0;
-        let pages = self.pages.partials(class).take(pages_max).filter(unpinned);
+        let pages = self.pages.partials(bin).take(pages_max).filter(unpinned);
         let page = pages.min_by_key(|&page| self.pages.get(page).used)?;
         Some(Handle::from_offset(page_offset(page)))
     }
@@ -238,9 +249,15 @@ impl Slab {
     /// The class of a chunk in use.
     #[inline]
     pub(crate) fn class_of(&self, handle: Handle) -> ClassId {
+        self.bin_of(handle).class
+    }
+
+    /// Its bin.
+    #[inline]
+    pub(crate) fn bin_of(&self, handle: Handle) -> Bin {
         self.pages
             .get(page_of(handle))
-            .class
+            .bin
             .expect("a chunk in use has a page in use")
     }
 
@@ -270,15 +287,15 @@ impl Slab {
 
     fn chunks_of_page(&self, page: u32) -> impl Iterator<Item = Handle> + Clone + use<> {
         let entry = self.pages.get(page);
-        let class = entry.class.expect("only pages in use are walked");
+        let bin = entry.bin.expect("only pages in use are walked");
         let start = page_offset(page);
-        let size = class.chunk_bytes();
+        let size = bin.chunk_bytes();
         (0..usize::from(entry.bumped)).map(move |index| Handle::from_offset(start + index * size))
     }
 
     /// Every chunk ever handed out in every page in use, page by page.
     pub(crate) fn all_chunks(&self) -> impl Iterator<Item = Handle> + '_ {
-        let in_use = |&page: &u32| self.pages.get(page).class.is_some();
+        let in_use = |&page: &u32| self.pages.get(page).bin.is_some();
         self.pages
             .touched()
             .filter(in_use)
@@ -290,6 +307,15 @@ impl Slab {
         self.pages.touched().len()
     }
 
+    /// The first chunk from a byte of those to the end of its page that was ever handed out.
+    pub(crate) fn chunk_from(&self, offset: usize) -> Option<Handle> {
+        let page = u32::try_from(offset / PAGE_BYTES).ok()?;
+        let (entry, at) = (self.pages.get(page), offset % PAGE_BYTES);
+        let size = entry.bin?.chunk_bytes();
+        (at.div_ceil(size) < entry.bumped.into())
+            .then(|| Handle::from_offset(page_offset(page) + at.next_multiple_of(size)))
+    }
+
     /// The chunk at a random byte of those, if it was ever handed out.
     pub(crate) fn random_chunk(&self, random: u64) -> Option<Handle> {
         let page = u32::try_from((random >> 32).checked_rem(self.touched_count() as u64)?).ok()?;
@@ -297,7 +323,7 @@ impl Slab {
             self.pages.get(page),
             usize::try_from(random % PAGE_BYTES as u64).ok()?,
         );
-        let size = entry.class?.chunk_bytes();
+        let size = entry.bin?.chunk_bytes();
         (at / size < entry.bumped.into())
             .then(|| Handle::from_offset(page_offset(page) + at / size * size))
     }
@@ -311,22 +337,27 @@ impl Slab {
     pub(crate) fn clear_unpinned(&mut self) {
         for page in self.pages.touched() {
             let entry = self.pages.get_mut(page);
-            if let Some(class) = entry.class.filter(|_| entry.pinned == 0) {
+            if let Some(bin) = entry.bin.filter(|_| entry.pinned == 0) {
                 assert!(!entry.sealed);
-                let was_full = usize::from(entry.used) == class.chunks_per_page();
+                let was_full = usize::from(entry.used) == bin.chunks_per_page();
                 let used = std::mem::take(&mut entry.used);
-                self.pages.count_freed(class, used);
+                self.pages.count_freed(bin, used);
                 if was_full {
-                    self.pages.link_partial(page, class);
+                    self.pages.link_partial(page, bin);
                 }
                 self.pages.release(page);
             }
         }
     }
 
-    /// Pages that `class` owns.
-    pub(crate) fn owned_count(&self, class: ClassId) -> usize {
-        self.pages.owned_count(class)
+    /// Pages that `bin` owns.
+    pub(crate) fn owned_count(&self, bin: Bin) -> usize {
+        self.pages.owned_count(bin)
+    }
+
+    /// Pages that the bins of a share own.
+    pub(crate) fn pages_of(&self, share: ShareId) -> usize {
+        self.pages.count_of(share)
     }
 
     /// Pages in use.
@@ -459,14 +490,14 @@ impl Slab {
     /// Bytes inside a chunk.
     #[inline]
     pub(crate) fn bytes(&self, handle: Handle, at: usize, bytes_count: usize) -> &[u8] {
-        debug_assert!(at + bytes_count <= self.class_of(handle).chunk_bytes());
+        debug_assert!(at + bytes_count <= self.bin_of(handle).chunk_bytes());
         self.region.bytes(handle.offset() + at, bytes_count)
     }
 
     /// Bytes inside a chunk, to write.
     #[inline]
     pub(crate) fn bytes_mut(&mut self, handle: Handle, at: usize, bytes_count: usize) -> &mut [u8] {
-        debug_assert!(at + bytes_count <= self.class_of(handle).chunk_bytes());
+        debug_assert!(at + bytes_count <= self.bin_of(handle).chunk_bytes());
         self.region.bytes_mut(handle.offset() + at, bytes_count)
     }
 
@@ -503,7 +534,7 @@ impl Slab {
         let ranges = places.map(|(handle, at, bytes_count)| match bytes_count {
             0 => 0..0,
             _ => {
-                debug_assert!(at + bytes_count <= self.class_of(handle).chunk_bytes());
+                debug_assert!(at + bytes_count <= self.bin_of(handle).chunk_bytes());
                 let start = handle.offset() + at;
                 start..start + bytes_count
             }
@@ -515,7 +546,7 @@ impl Slab {
     /// Copies bytes from one chunk to another, or inside one.
     #[inline]
     pub(crate) fn copy(&mut self, from: (Handle, usize), to: (Handle, usize), bytes_count: usize) {
-        debug_assert!(to.1 + bytes_count <= self.class_of(to.0).chunk_bytes());
+        debug_assert!(to.1 + bytes_count <= self.bin_of(to.0).chunk_bytes());
         let (from, to) = (from.0.offset() + from.1, to.0.offset() + to.1);
         self.region.copy_within(from, to, bytes_count);
     }
@@ -547,7 +578,7 @@ impl Slab {
 
     /// Where bytes of a chunk lie in the process's memory.
     pub(crate) fn span(&self, handle: Handle, at: usize, bytes_count: usize) -> Span {
-        debug_assert!(at + bytes_count <= self.class_of(handle).chunk_bytes());
+        debug_assert!(at + bytes_count <= self.bin_of(handle).chunk_bytes());
         self.region.span(handle.offset() + at, bytes_count)
     }
 
@@ -557,7 +588,7 @@ impl Slab {
         let mut pins = 0;
         for page in self.pages.touched() {
             let entry = self.pages.get(page);
-            if entry.class.is_none() {
+            if entry.bin.is_none() {
                 continue;
             }
             pins += usize::from(entry.pinned);
@@ -627,7 +658,7 @@ mod tests {
     }
 
     fn take_one(slab: &mut Slab, class: ClassId) -> Option<Handle> {
-        let handle = slab.allocate(class)?;
+        let handle = slab.allocate(class.into())?;
         slab.set_meta(handle, Meta::segment(0));
         Some(handle)
     }
@@ -658,7 +689,7 @@ mod tests {
         let small = ClassId::fitting(24).expect("small");
         let large = ClassId::SEGMENT_LARGE;
         let handles = take_all(&mut slab, small);
-        assert_eq!(slab.allocate(large), None);
+        assert_eq!(slab.allocate(large.into()), None);
         for handle in &handles {
             slab.free(*handle);
         }
@@ -667,9 +698,9 @@ mod tests {
         slab.free(Handle(0));
         assert_eq!(slab.trim(), 0);
         assert_eq!(slab.resident_count(), 3);
-        assert_eq!(slab.allocate(large), None);
+        assert_eq!(slab.allocate(large.into()), None);
         assert_eq!(slab.set_resident_max(4), 0);
-        let again = slab.allocate(large).expect("allowed again");
+        let again = slab.allocate(large.into()).expect("allowed again");
         assert_eq!(slab.bytes(again, 16, 4), &[0; 4]);
     }
 
@@ -711,13 +742,13 @@ mod tests {
         }
         assert_eq!(slab.resident_count(), handles.len() + at_once);
         assert!(!slab.has_free_page());
-        let handle = slab.allocate_reserved(class);
+        let handle = slab.allocate_reserved(class.into());
         let handle = handle.expect("one that is not resident, rather than none");
         slab.set_meta(handle, Meta::segment(0));
         slab.free(handle);
         slab.check_integrity();
         assert!(take_one(&mut slab, class).is_none(), "it is withheld again");
-        let handle = slab.allocate_reserved(class).expect("as above");
+        let handle = slab.allocate_reserved(class.into()).expect("as above");
         slab.set_meta(handle, Meta::segment(0));
         handles.push(handle);
         slab.set_resident_max(handles.len());

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 
 use fulmar_engine::{
     Attributes, Cache, Codebook, Compressed, Compressor, Config, Database, Dictionary, Effort,
-    Eviction, Expiry, Guide, Item, Key, KeyHasher, Lease, StoreError, Time,
+    Eviction, Expiry, Guide, Item, Key, KeyHasher, Lease, ShareId, StoreError, Time,
 };
 
 const LENGTHS: [usize; 10] = [0, 100, 300, 700, 1_500, 3_000, 3_900, 4_000, 9_000, 16_200];
@@ -25,7 +25,7 @@ static CODEBOOKS: LazyLock<[Codebook; 2]> = LazyLock::new(|| {
 pub(crate) struct Kind(pub(crate) usize);
 
 impl Guide for Kind {
-    fn codebook(&self, _: &[u8]) -> Option<&Codebook> {
+    fn codebook(&self, _: ShareId, _: &[u8]) -> Option<&Codebook> {
         CODEBOOKS.get(self.0)
     }
 

@@ -18,6 +18,7 @@
 
 use std::ops::Range;
 
+use fulmar_engine::ShareSet;
 use fulmar_protocol::command::{Argv, StagedArgument};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{
@@ -537,7 +538,7 @@ impl Transaction {
     /// False if memory might run out between its writes. One that stores nothing new always runs, and a script alone has its
     /// own rule.
     fn claim_memory(&mut self, shards: &mut dyn ShardSet, now: Now) -> bool {
-        if !shards.budget().is_some_and(|budget| budget.has_reserve()) {
+        if !shards.budget().is_some_and(|budget| budget.needs_claims()) {
             return true;
         }
         let writes = self
@@ -559,8 +560,33 @@ impl Transaction {
             .ends
             .iter()
             .scan(0, |start, &end| Some(end - std::mem::replace(start, end)));
-        self.claim = Keyspace::new(shards, now).claim(lengths).ok();
+        let shares = self.written_shares(shards);
+        self.claim = Keyspace::new(shards, now).claim(shares, lengths).ok();
         self.claim.is_some() && self.chains.iter().all(Option::is_some)
+    }
+
+    fn written_shares(&self, shards: &mut dyn ShardSet) -> ShareSet {
+        let (mut shares, mut database) = (ShareSet::EMPTY, shards.database());
+        let Some(all) = shards
+            .budget()
+            .filter(|budget| budget.has_refusing_shares())
+            .map(|budget| budget.shares())
+        else {
+            return shares;
+        };
+        for (spec, args) in self.commands() {
+            if spec.is_write() {
+                shares = spec
+                    .stored_keys_in(&args)
+                    .map(|key| all.of_key(database, key))
+                    .fold(shares, ShareSet::with);
+            } else if let Handler::Server(parse) = spec.handler
+                && let Ok(ConnectionCommand::Select { index }) = parse(&args)
+            {
+                database = u8::try_from(index).map_or(database, Database);
+            }
+        }
+        shares
     }
 
     fn is_dirty(&self, shards: &mut dyn ShardSet, now: Now) -> bool {

@@ -52,6 +52,7 @@ mod request;
 mod script;
 mod session;
 mod shards;
+mod shares;
 mod snapshots;
 mod stats;
 
@@ -78,7 +79,7 @@ pub use self::boot::member::MemberParts;
 pub use self::boot::{Boot, BootError, Ports};
 pub use self::client::service::Port;
 pub use self::config::bind::{Bind, BindAddress, BindError};
-pub use self::config::buffer_limit::{BufferLimit, memory_bytes};
+pub use self::config::buffer_limit::BufferLimit;
 pub use self::config::change::{ConfigChange, TlsFile};
 pub use self::config::cluster::{ClusterConfig, Minority};
 pub use self::config::endpoint::{Endpoint, NoEndpoint};
@@ -91,6 +92,7 @@ pub use self::control::state::State;
 pub use self::core::{Core, Listener, Pause};
 pub use self::link::links::SILENT_MS_MAX;
 pub use self::node::{Node, TakenShard};
+pub use self::shares::ShareRule;
 pub use self::tls::{
     AuthClients, ServerCheck, TlsClient, TlsConfig, TlsError, TlsNodes, UserField,
 };

@@ -108,9 +108,21 @@ impl Node {
         self.process.total(|counters| &counters.long_commands) > 0
     }
 
-    /// The memory that no shard and no buffer has taken.
+    /// The memory that no shard and no buffer has taken, as far as the default share may have it.
     pub fn free_bytes(&self) -> usize {
-        self.process.budget.available().max(0).unsigned_abs()
+        let (shares, default) = (
+            self.process.budget.shares(),
+            fulmar_engine::ShareId::DEFAULT,
+        );
+        let room = shares[default]
+            .bytes_max
+            .saturating_sub(shares.usage().bytes_of(default));
+        self.process
+            .budget
+            .available()
+            .max(0)
+            .unsigned_abs()
+            .min(room)
     }
 
     /// The memory of its connections and links.

@@ -9,6 +9,7 @@ use crate::admin::tuning::reserve_clients;
 use crate::config::change::ConfigChange;
 use crate::config::log_level::LogLevel;
 use crate::node::Node;
+use crate::shares::ShareRule;
 
 /// Changes the settings of a running server, from any thread. They have the same meaning as in [`Config`](crate::Config).
 #[derive(Clone)]
@@ -57,6 +58,14 @@ impl Tuner {
     /// Sets what is evicted when memory is full, within a tenth of a second.
     pub fn set_eviction(&self, eviction: Eviction) {
         self.node.process.set_eviction(eviction);
+    }
+
+    /// Sets the configured rules of shares.
+    ///
+    /// # Errors
+    /// Why they can't be kept beside those of commands.
+    pub fn set_shares(&self, rules: &[ShareRule]) -> Result<(), String> {
+        self.node.process.configure_shares(rules).map(drop)
     }
 
     /// Sets the password of the default user. Connected clients stay.

@@ -29,7 +29,8 @@ pub use fulmar_node::{
     ServerCheck, SnapshotConfig, TlsClient, TlsConfig, TlsError, TlsNodes, Tuner, UnixSocket,
     UserField,
 };
-pub use fulmar_node::{ConfigChange, LogLevel, eviction_named, memory_bytes};
+pub use fulmar_node::{ConfigChange, LogLevel, ShareRule, eviction_named};
+pub use fulmar_protocol::command::number::memory_bytes;
 pub use io::unix_socket::UnixSocketError;
 pub use start::prepare::ClusterStartError;
 pub use start::{Losses, Server, Shutdown, StartError, Summary, base_bytes_max};

@@ -1,6 +1,6 @@
 //! What other crates may do with a shard's engine. None of it writes a key, since that must emit a change.
 
-use fulmar_engine::{Cache, Chain, Eviction, Lease, Populate, Rooms, StoreError, Time};
+use fulmar_engine::{Cache, Chain, Eviction, Lease, Populate, Rooms, ShareId, StoreError, Time};
 
 use crate::Shard;
 
@@ -48,8 +48,8 @@ impl Shard {
     }
 
     /// See [`Cache::chain_begin`].
-    pub fn chain_begin(&mut self, len: usize) -> Chain {
-        self.cache.chain_begin(len)
+    pub fn chain_begin(&mut self, share: ShareId, len: usize) -> Chain {
+        self.cache.chain_begin(share, len)
     }
 
     /// See [`Cache::chain_push`].

@@ -67,6 +67,7 @@ pub use memcached_counts::{MemcachedCounter, MemcachedCounts};
 pub use memory::{
     Account, Balancer, Budget, Buffer, Charge, Claim, Denial, Engines, Held, Input,
     OVERDRAFT_BYTES_MAX, Purpose, Shortage, Transit, UNASKED_BYTES_MAX, Writes,
+    share_reserve_bytes,
 };
 pub use now::Now;
 pub use prefetch::{PREFETCH_KEYS_MAX, PrefetchBatch};

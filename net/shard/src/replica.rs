@@ -187,7 +187,11 @@ impl Shard {
             time: now.time,
             late_ms: 0,
         };
+        // Where nothing can be evicted, an excess would come out of the minimums.
+        let can_evict = store.budget.is_none_or(|budget| !budget.keeps_items());
+        let exceeded = store.cache.exceed_maximums(can_evict);
         let result = act(replication, &mut store);
+        cache.exceed_maximums(exceeded);
         pins.release_unused(cache);
         if !old_values.is_empty() {
             old_values.trim(replication, budget.as_ref());

@@ -59,6 +59,8 @@ pub enum Bug {
     ReportsFalseLoss,
     /// A node does not say that its replicas don't fit.
     HidesLackOfRoom,
+    /// One application's flood evicts another's keys.
+    IgnoresMinimums,
 }
 
 #[cfg(feature = "sabotage")]

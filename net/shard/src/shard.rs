@@ -240,6 +240,12 @@ impl Shard {
         ShardStats {
             engine: self.cache.stats(),
             eviction: self.cache.eviction(),
+            shares: self
+                .cache
+                .shares()
+                .iter()
+                .map(|(id, share)| (share.name.clone(), self.cache.share_stats(id)))
+                .collect(),
             databases: { 0..self.cache.databases_count() }
                 .map(|number| self.count_keys(Database(number), now))
                 .collect(),

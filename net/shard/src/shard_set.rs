@@ -1,14 +1,14 @@
 //! The shards whose tokens the caller holds, as commands use them.
 
+use std::sync::Arc;
+
 use fulmar_cluster::replication::Role;
 use fulmar_cluster::{HomeTable, Range, ShardIndex};
-use fulmar_engine::{Database, Key, KeyHasher};
-
+use fulmar_engine::{Database, Key, KeyHasher, ShareSet};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Eval;
 
 use crate::{Budget, Held, LongRead, Now, ScanPart, Shard, ValueSink};
-use std::sync::Arc;
 
 /// How a command ended, for the counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +39,21 @@ pub trait ShardSet: Held {
 
     /// The database on which commands operate.
     fn database(&self) -> Database;
+
+    /// The shares of these keys, as far as a [claim](Budget::claim_in) needs them. Keys of shards that are not held are left out.
+    fn shares_of(&mut self, keys: &mut dyn Iterator<Item = &[u8]>) -> ShareSet {
+        if !self
+            .budget()
+            .is_some_and(|budget| budget.has_refusing_shares())
+        {
+            return ShareSet::EMPTY;
+        }
+        keys.filter_map(|key| {
+            let (shard, key) = self.place(key);
+            Some(self.engine(shard.index())?.share_of(&key))
+        })
+        .collect()
+    }
 
     /// Changes the database.
     ///

@@ -1,6 +1,8 @@
 //! The statistics of a shard or a node.
 
-use fulmar_engine::Stats;
+use std::collections::BTreeMap;
+
+use fulmar_engine::{ShareStats, Stats};
 
 use crate::{HotKey, MemcachedCounts, ReplicationStats};
 
@@ -22,6 +24,8 @@ pub struct ShardStats {
     pub engine: Stats,
     /// The policy by which it evicts now.
     pub eviction: fulmar_engine::Eviction,
+    /// Those of each share, by its name.
+    pub shares: BTreeMap<String, ShareStats>,
     /// The keys of each database.
     pub databases: Vec<KeyCounts>,
     /// Keys watched right now.
@@ -50,6 +54,9 @@ impl ShardStats {
     pub fn add(&mut self, other: &Self) {
         add_engine(&mut self.engine, &other.engine);
         self.eviction = other.eviction;
+        for (name, more) in &other.shares {
+            self.shares.entry(name.clone()).or_default().add(more);
+        }
         let databases_count = self.databases.len().max(other.databases.len());
         self.databases.resize(databases_count, KeyCounts::default());
         for (sum, more) in self.databases.iter_mut().zip(&other.databases) {

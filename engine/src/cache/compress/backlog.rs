@@ -10,8 +10,8 @@ use crate::compression::Effort;
 use crate::item::{Meta, key_of};
 use crate::key::Key;
 use crate::limits::{COMPRESSED_BYTES, PAGE_BYTES};
-use crate::order::{ListId, ListKind, UnusedSince};
-use crate::slab::{ClassId, Handle};
+use crate::order::{ListId, ListKind, Queues, UnusedSince};
+use crate::slab::{Bin, Handle};
 
 /// The queue's strings take at most this fraction of the memory. They count as used when they leave it.
 const QUEUE_DIVISOR: usize = 16;
@@ -104,12 +104,11 @@ impl Cache {
 
     /// The least effort with which older strings can be improved now.
     pub fn pass_effort(&self) -> Option<Effort> {
-        // Both need the lists to grow only at their heads.
-        let backlog = self
-            .compression
-            .backlog
-            .as_ref()
-            .filter(|_| self.sweep.is_none() && self.unsorted.is_none())?;
+        // The first two need the lists to grow only at their heads, and strays are looked for by a pass of their own.
+        let backlog =
+            self.compression.backlog.as_ref().filter(|_| {
+                self.sweep.is_none() && self.unsorted.is_none() && !self.has_strays()
+            })?;
         [Effort::Fast, Effort::Thorough]
             .into_iter()
             .find(|&effort| {
@@ -119,6 +118,14 @@ impl Cache {
                     .is_some_and(|pass| pass.effort_min == effort)
                     || backlog.debts[effort as usize] > self.config.memory_bytes_max / PASS_DIVISOR
             })
+    }
+
+    /// Another pass takes the place of compression's.
+    pub(in crate::cache) fn abandon_pass(&mut self) {
+        self.compression
+            .backlog
+            .iter_mut()
+            .for_each(Backlog::want_all);
     }
 
     /// A whole string is being written.
@@ -132,24 +139,25 @@ impl Cache {
         }
     }
 
-    /// Whether a class's next victim may be much younger than those of others: its older strings were compressed, or a burst of
+    /// Whether a bin's next victim may be much younger than those of others: its older strings were compressed, or a burst of
     /// plain ones fills its few pages.
     #[inline]
-    pub(in crate::cache) fn may_have_young_victim(&self, class: ClassId) -> bool {
-        // A search for older items costs as much as dozens of evictions, so one that has failed is not repeated at once.
-        self.compression.backlog.is_some()
-            && self.evictions_to_look[class.index()] == 0
-            && self.has_young_tail(class)
+    pub(in crate::cache) fn may_have_young_victim(&self, bin: Bin) -> bool {
+        self.compression.backlog.is_some() && self.has_young_tail(bin)
     }
 
-    fn has_young_tail(&self, class: ClassId) -> bool {
+    fn has_young_tail(&self, bin: Bin) -> bool {
+        // S3-FIFO's first list is always young.
+        if self.lists.queues(bin.share) == Queues::Fifo && self.evictions_to_look[bin.index()] > 0 {
+            return false;
+        }
         let mut young_bytes = (2 * self.config.memory_bytes_max / QUEUE_DIVISOR) as u64;
-        if self.slab.owned_count(class) <= FEW_PAGES {
+        if self.slab.owned_count(bin) <= FEW_PAGES {
             let stats = self.stats();
             young_bytes = young_bytes.max(stats.value_bytes.midpoint(stats.saved_bytes));
         }
         self.lists
-            .tail_idle(ListId::new(class, ListKind::First))
+            .tail_idle(ListId::new(bin, ListKind::First))
             .is_some_and(|idle| idle.min < young_bytes)
     }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use self::backlog::Backlog;
 use self::replace::Form;
+use crate::ShareId;
 use crate::cache::Cache;
 use crate::compression::{
     Codebook, Compressed, Compressor, Decoder, Decoders, Dictionary, Effort, Envelope, Slot,
@@ -31,7 +32,7 @@ const GROWTH_DIVISOR: usize = 8;
 /// What a step of compression needs from its caller.
 pub trait Guide {
     /// What to compress a key's string with; `None` if it is to be left alone.
-    fn codebook(&self, key: &[u8]) -> Option<&Codebook>;
+    fn codebook(&self, share: ShareId, key: &[u8]) -> Option<&Codebook>;
 
     /// A key's item now takes so many bytes.
     fn note_resized(&mut self, key: &Key<'_>, bytes: usize);
@@ -166,7 +167,7 @@ impl Cache {
         }
         let (old, old_bytes, len) = (item.envelope(), item.stored().len(), item.value().len());
         let target = guide
-            .codebook(item.key())
+            .codebook(self.slab.bin_of(handle).share, item.key())
             .and_then(|one| Some((one, self.slot_for(one.dictionary())?)));
         let slot = target.map(|(_, slot)| slot);
         let must_leave = old.is_some_and(|old| {

@@ -3,7 +3,7 @@
 
 use crate::cache::Cache;
 use crate::cache::chain::Source;
-use crate::cache::donor::Donor;
+
 use crate::compression::Envelope;
 use crate::item::{Extensions, Layout, Meta, SEGMENT_HEADER_BYTES};
 use crate::key::Key;
@@ -18,7 +18,7 @@ pub(super) enum Form<'a> {
 }
 
 impl Cache {
-    /// Returns the item; `None` if it is leased, if there is no room, or if it was evicted for the room. Without an age it goes to
+    /// Returns the item; `None` if it is leased or a stray, if there is no room, or if it was evicted for the room. Without an age it goes to
     /// the head of its list.
     pub(super) fn replace_stored(
         &mut self,
@@ -27,14 +27,14 @@ impl Cache {
         since: Option<UnusedSince>,
     ) -> Option<Handle> {
         let (meta, out_of_memory) = (self.slab.meta(old), self.stats.out_of_memory);
-        if meta.has(Meta::LEASED) {
+        if meta.has(Meta::LEASED) || self.slab.bin_of(old).share != self.share_of(key) {
             return None;
         }
         let (bytes, flag) = match form {
             Form::Plain(bytes) => (bytes, 0),
             Form::Compressed(bytes) => (bytes, Meta::ENCODED),
         };
-        self.compact_class_of(old, meta);
+        self.compact(self.list_bin_of(old, meta));
         let new = match meta.has(Meta::CHAIN) {
             true => self.replace_segments(key, bytes),
             false => self.replace_chunk(key, meta, bytes),
@@ -49,28 +49,15 @@ impl Cache {
         let list = self.list_of(new, meta);
         match since {
             Some(since) => self.lists.insert(&mut self.slab, list, new, since),
-            None if self.lists.queues() == Queues::Parted => self.enlist_parted(new),
+            None if self.queues_of(new) == Queues::Parted => self.enlist_parted(new),
             None => self.lists.push_front(&mut self.slab, list, new),
         }
         Some(new)
     }
 
-    /// Turns the chunks that compression has freed into a page, so that nothing is evicted while they last.
-    fn compact_class_of(&mut self, handle: Handle, meta: Meta) {
-        let list = self.list_of(handle, meta);
-        let has_spare = self.spare_bytes_of(list.class()) > 0;
-        if has_spare
-            && !self.slab.has_free_page()
-            && self.evacuation.is_none()
-            && self.start_evacuation(Donor { list, has_spare }, None)
-        {
-            self.give_up_page();
-        }
-    }
-
     fn replace_chunk(&mut self, key: &Key<'_>, meta: Meta, bytes: &[u8]) -> Option<Handle> {
         let (layout, class) = Self::inline_layout(key, bytes.len(), meta.0)?;
-        let new = self.allocate(class).ok()?;
+        let new = self.allocate(self.bin_for(key, class)).ok()?;
         self.slab.set_meta(new, meta);
         let Some(old) = self.take_out(key) else {
             self.slab.free(new);
@@ -92,7 +79,7 @@ impl Cache {
     }
 
     fn replace_segments(&mut self, key: &Key<'_>, bytes: &[u8]) -> Option<Handle> {
-        let mut chain = self.chain_exact(bytes.len());
+        let mut chain = self.chain_exact(self.share_of(key), bytes.len());
         let filled = self.extend(&mut chain, Source::Bytes(bytes), bytes.len());
         let Some(item) = filled.ok().and_then(|()| self.take_out(key)) else {
             self.chain_free(chain);

@@ -72,6 +72,10 @@ impl Supply for Pool {
         bytes
     }
 
+    fn has_claim(&self) -> bool {
+        false
+    }
+
     fn free_bytes(&self) -> usize {
         self.0.load(Relaxed)
     }

@@ -8,6 +8,7 @@
 use std::collections::HashMap;
 use std::sync::mpsc::{Receiver, channel};
 
+use crate::ShareId;
 use crate::attributes::Version;
 use crate::cache::tests::operation::{KEYS_COUNT, Operation, Ttl};
 use crate::cache::{Cache, Chain, Lease};
@@ -247,7 +248,8 @@ impl Pair {
             }
             Operation::ChainBegin => {
                 if self.chains.len() < CHAINS_MAX {
-                    self.chains.push((self.cache.chain_begin(0), Vec::new()));
+                    self.chains
+                        .push((self.cache.chain_begin(ShareId::DEFAULT, 0), Vec::new()));
                 }
                 Outcome::None
             }
@@ -501,7 +503,9 @@ impl Pair {
 
     fn class_of(&self, key: u16) -> ClassId {
         let handle = self.handle_of(key);
-        { self.cache.list_of(handle, self.cache.slab.meta(handle)) }.class()
+        { self.cache.list_of(handle, self.cache.slab.meta(handle)) }
+            .bin()
+            .class
     }
 
     /// Whether the key's present item is in the cache and leased.

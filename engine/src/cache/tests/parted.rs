@@ -128,7 +128,7 @@ fn what_ends_soon_goes_first() {
         set(&mut cache, &format!("{ms:07}"), 99, Expiry::At(Time(ms))).expect("there is room");
         held.insert(held.partition_point(|&other| other < ms), ms);
         if held.len() > 5_000 {
-            let victim = cache.victim(class).expect("there are some");
+            let victim = cache.victim(class.into()).expect("there are some");
             let Time(ms) = cache.deadline(victim).expect("nothing else goes");
             cache.evict(victim);
             let place = held.binary_search(&ms).expect("it was there");
@@ -199,7 +199,7 @@ fn after_a_change_to_lru_everything_can_go() {
         fill(&mut cache, "b", &LENGTHS, Expiry::Never, 100);
         while cache.advance(Time(0), 100) {}
         assert_eq!(
-            cache.lists.queues(),
+            cache.lists.queues(crate::ShareId::DEFAULT),
             Queues::One,
             "it costs what it always did"
         );

@@ -214,7 +214,7 @@ fn an_eviction_passes_over_a_bounded_number_of_used_items() {
 }
 
 fn in_main(cache: &Cache, class: ClassId) -> usize {
-    cache.lists.count(ListId::new(class, ListKind::Main))
+    cache.lists.count(ListId::new(class.into(), ListKind::Main))
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! One test per behaviour.
 
+use crate::ShareId;
 use crate::cache::{Cache, End};
 use crate::config::{Config, ConfigError};
 use crate::error::{IncrError, StoreError};
@@ -369,7 +370,7 @@ fn limits_hold_at_their_bounds() {
         cache.set_range(&key(b"a"), 99_999, b"x", Time(0)),
         Ok(100_000)
     );
-    let mut chain = cache.chain_begin(0);
+    let mut chain = cache.chain_begin(ShareId::DEFAULT, 0);
     cache.chain_push(&mut chain, &[1; 100_000]).expect("fits");
     assert_eq!(
         cache.chain_push(&mut chain, b"x"),
@@ -592,7 +593,7 @@ fn narrowed_lease_is_of_that_part() {
 fn a_value_whose_length_is_told_early_lies_in_few_pieces() {
     let mut cache = cache(64 * MIB);
     let mut pieces_count = |expected_len| {
-        let mut chain = cache.chain_begin(expected_len);
+        let mut chain = cache.chain_begin(ShareId::DEFAULT, expected_len);
         for _ in 0..20 {
             cache.chain_push(&mut chain, &[7; 5_000]).expect("fits");
         }
@@ -609,7 +610,7 @@ fn streamed_value_is_cut_to_size_and_wastes_little() {
     let mut cache = cache(64 * MIB);
     let part = [b'p'; 5000];
     for parts in [1usize, 3, 10, 100, 500] {
-        let mut chain = cache.chain_begin(0);
+        let mut chain = cache.chain_begin(ShareId::DEFAULT, 0);
         for _ in 0..parts {
             cache.chain_push(&mut chain, &part).expect("fits");
         }
@@ -1061,7 +1062,7 @@ fn no_call_empties_more_under(eviction: Eviction, used_step: Option<usize>) {
 fn what_is_cut_late_changes_its_list() {
     for eviction in POLICIES {
         let mut cache = cache_with(MIB, eviction);
-        let mut chain = cache.chain_begin(0);
+        let mut chain = cache.chain_begin(ShareId::DEFAULT, 0);
         while chain.len() < 70_000 {
             cache.chain_push(&mut chain, &[7; 100]).expect("fits");
         }
@@ -1071,7 +1072,7 @@ fn what_is_cut_late_changes_its_list() {
         let lease = cache.lease(&key(b"a"), Time(0)).expect("it is there");
         let mut fillers = Vec::new();
         loop {
-            let mut filler = cache.chain_begin(0);
+            let mut filler = cache.chain_begin(ShareId::DEFAULT, 0);
             if cache.chain_push(&mut filler, &[8; 65_524]).is_err() {
                 cache.chain_free(filler);
                 break;

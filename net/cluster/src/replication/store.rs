@@ -127,7 +127,7 @@ pub trait Store {
     fn cursor_after(&self, changes: &[u8], cursor: u64) -> u64;
 
     /// Whether an item with this time to live may be dropped for lack of memory.
-    fn may_evict(&self, ttl_ms: Option<u64>) -> bool;
+    fn may_evict(&self, range: Range, key: &[u8], ttl_ms: Option<u64>) -> bool;
 
     /// Applies an effect's changes to a long value or a collection, and gives it a new stamp. If they change its deadline, it
     /// has `ttl_ms` left. If that fails, the key is deleted and the result is false.
@@ -164,7 +164,7 @@ pub trait Store {
     fn drop_range(&mut self, range: Range, label: Option<u8>, cursor: u64, count: usize) -> u64;
 
     /// Begins a long value, or a collection whose pieces are pushed one behind the other.
-    fn stage_begin(&mut self, head: ItemHead) -> StageId;
+    fn stage_begin(&mut self, range: Range, key: &[u8], head: ItemHead) -> StageId;
 
     /// Appends to a long value; false if there is no room, and then it can only be aborted.
     fn stage_push(&mut self, stage: StageId, bytes: &[u8]) -> bool;

@@ -18,6 +18,8 @@ impl FormatLevel {
     pub const LAYOUTS: Self = Self::RECEIPTS;
     /// Compressed strings, in memory and in snapshots.
     pub const COMPRESSION: Self = Self::RECEIPTS;
+    /// Shares of the memory.
+    pub const SHARES: Self = Self::RECEIPTS;
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::RECEIPTS;
 

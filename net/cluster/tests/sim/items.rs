@@ -100,7 +100,7 @@ impl Store for Items {
         unreachable!("all values are strings")
     }
 
-    fn may_evict(&self, _: Option<u64>) -> bool {
+    fn may_evict(&self, _: Range, _: &[u8], _: Option<u64>) -> bool {
         false
     }
 
@@ -132,7 +132,7 @@ impl Store for Items {
         next
     }
 
-    fn stage_begin(&mut self, _: ItemHead) -> StageId {
+    fn stage_begin(&mut self, _: Range, _: &[u8], _: ItemHead) -> StageId {
         unreachable!("no value is long")
     }
 

@@ -12,6 +12,7 @@
 mod catalogue;
 mod commands;
 mod credentials;
+mod rate;
 mod selector;
 mod user;
 mod users;

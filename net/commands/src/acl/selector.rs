@@ -116,6 +116,16 @@ impl Selector {
         self.keys.allow(key, READ) && COMMANDS.iter().filter(|spec| spec.is_on_data()).any(reads)
     }
 
+    /// Each key that may be used begins with one of these.
+    pub(super) fn key_prefixes(&self) -> impl Iterator<Item = &[u8]> {
+        let literal = self
+            .keys
+            .list
+            .iter()
+            .filter_map(|(pattern, _)| pattern.split(|byte| b"*?[\\".contains(byte)).next());
+        literal.chain(self.keys.are_all.then_some(&[][..]))
+    }
+
     /// The patterns of the keys that may be deleted.
     pub(super) fn deletable(&self) -> impl Iterator<Item = &[u8]> {
         let listed = self

@@ -2,14 +2,16 @@
 
 use std::fmt;
 
+use fulmar_engine::Time;
+use fulmar_protocol::command::number::{parse_hex, parse_size};
+use fulmar_protocol::resp::words;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use super::Denied;
+use super::rate::Rate;
 use super::selector::Selector;
 use crate::table::CommandSpec;
-use fulmar_protocol::command::number::parse_hex;
-use fulmar_protocol::resp::words;
 
 /// A password: only its SHA-256 is kept, and compared in constant time.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,6 +49,9 @@ impl fmt::Debug for Password {
 /// Marks the password from a node's configuration in a line for other nodes.
 pub(super) const CONFIGURED: &[u8] = b"configured:";
 
+/// The names of a user's rates in its rules.
+const RATES: [&str; 2] = ["commands-per-second", "bytes-per-second"];
+
 /// What is wrong with a rule, in Redis's words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the texts say it")]
@@ -73,6 +78,8 @@ pub enum RuleError {
     PasswordHash,
     #[error("Allowing first-arg of a subcommand is not supported")]
     ArgumentOfSubcommand,
+    #[error("A rate is a whole number, such as 5000 or 10mb, or 0 for no limit")]
+    Rate,
 }
 
 /// How thoroughly Redis checks the payload of RESTORE. It changes nothing here, but is written back with the
@@ -94,6 +101,8 @@ pub struct User {
     takes_any: bool,
     sanitize: Option<Sanitize>,
     passwords: Vec<Password>,
+    /// In the order of [`RATES`].
+    rates: [Option<Rate>; 2],
     root: Selector,
     selectors: Vec<Selector>,
 }
@@ -118,6 +127,7 @@ impl User {
             takes_any: false,
             sanitize: None,
             passwords: Vec::new(),
+            rates: [None, None],
             root: Selector::NOTHING,
             selectors: Vec::new(),
         }
@@ -209,9 +219,50 @@ impl User {
         selectors.any(|selector| selector.allows_channel(name, is_pattern))
     }
 
+    /// Each key that it may use begins with one of these.
+    pub fn key_prefixes(&self) -> impl Iterator<Item = &[u8]> {
+        std::iter::once(&self.root)
+            .chain(&self.selectors)
+            .flat_map(Selector::key_prefixes)
+    }
+
+    /// Its limits for each second, by their names.
+    pub fn rates(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        RATES
+            .into_iter()
+            .zip(&self.rates)
+            .filter_map(|(name, rate)| Some((name, rate.as_ref()?.per_second.get())))
+    }
+
+    /// Whether it has any.
+    pub fn has_rates(&self) -> bool {
+        self.rates().next().is_some()
+    }
+
+    /// Counts commands and bytes towards its rates, and returns when it is their turn.
+    pub fn charge(&self, commands_count: usize, bytes: usize, now: Time) -> Time {
+        let turns = self
+            .rates
+            .iter()
+            .zip([commands_count, bytes])
+            .filter_map(|(rate, amount)| Some(rate.as_ref()?.charge(amount, now)));
+        turns.fold(now, Time::max)
+    }
+
     /// Applies a rule. After an error nothing has changed.
     pub(super) fn set(&mut self, rule: &[u8]) -> Result<(), RuleError> {
         let is = |word: &str| rule.eq_ignore_ascii_case(word.as_bytes());
+        let mut halves = rule.splitn(2, |&byte| byte == b'=');
+        let place = halves.next().and_then(|name| {
+            RATES
+                .iter()
+                .position(|one| name.eq_ignore_ascii_case(one.as_bytes()))
+        });
+        if let Some(place) = place {
+            self.rates[place] =
+                Rate::new(halves.next().and_then(parse_size).ok_or(RuleError::Rate)?);
+            return Ok(());
+        }
         match rule {
             [] => {}
             _ if is("on") => self.is_on = true,
@@ -343,6 +394,10 @@ impl User {
         words.extend(self.flags().into_iter().map(Into::into));
         let hashes = self.passwords.iter().map(|one| format!("#{}", one.hash()));
         words.extend(hashes.map(String::into_bytes));
+        words.extend(
+            self.rates()
+                .map(|(name, rate)| format!("{name}={rate}").into_bytes()),
+        );
         words.push(self.root.describe());
         let selectors = self.selectors.iter();
         words.extend(selectors.map(|one| [b"(", &*one.describe(), b")"].concat()));

@@ -255,7 +255,7 @@ impl Pairs {
     }
 
     fn store(&self, call: &mut Call<'_>, expiry: Expiry) -> Replied {
-        let _claim = call.keys.claim(call.args.iter().map(|arg| arg.len()))?;
+        let _claim = call.keys.claim_for(self.keys(call.args), call.args)?;
         let mut position = self.0.start - 1;
         call.keys.try_for_each(self.keys(call.args), |mut entry| {
             position += 2;

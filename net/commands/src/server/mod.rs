@@ -12,6 +12,7 @@ mod parsed;
 pub(crate) mod pubsub;
 pub(crate) mod scripts;
 pub(crate) mod sentinel;
+pub(crate) mod shares;
 pub(crate) mod transactions;
 
 pub use parsed::*;

@@ -30,6 +30,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     server::client::COMMANDS,
     server::node::COMMANDS,
     server::acl::COMMANDS,
+    server::shares::COMMANDS,
     data::set::COMMANDS,
     data::strings::COMMANDS,
     data::numbers::COMMANDS,

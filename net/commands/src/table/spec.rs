@@ -155,6 +155,11 @@ impl CommandSpec {
         self.flags.contains(Flags::WRITE) && !self.flags.contains(Flags::DENY_OOM)
     }
 
+    /// Whether it takes an element from one list to another, as the workers of queues do.
+    pub fn moves_element(&self) -> bool {
+        matches!(self.name, "lmove" | "blmove" | "rpoplpush" | "brpoplpush")
+    }
+
     /// The subcommands of a container, else none.
     pub fn subcommands(&self) -> &'static [Self] {
         let start = self.id.index() + 1;
@@ -206,6 +211,13 @@ impl CommandSpec {
     #[inline]
     pub fn keys_in<'a>(&self, args: &[&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
         self.key_positions(args).map(|position| args[position])
+    }
+
+    /// Those of them that it stores something in.
+    pub fn stored_keys_in<'a>(&self, args: &[&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
+        self.key_uses(args)
+            .filter(|(_, access)| access.contains(&"insert") || access.contains(&"update"))
+            .map(|(position, _)| args[position])
     }
 
     /// The position of each key in `args`, and how it is used. A command with an invalid number of keys uses none.

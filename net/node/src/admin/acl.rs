@@ -197,7 +197,7 @@ fn dry_run(
 }
 
 fn reply_user(user: &User, reply: &mut dyn ReplySink) {
-    reply.map(6);
+    reply.map(6 + user.rates().count());
     reply.bulk(b"flags");
     let flags = user.flags();
     reply.set(flags.len());
@@ -213,6 +213,10 @@ fn reply_user(user: &User, reply: &mut dyn ReplySink) {
     for selector in selectors {
         reply.map(3);
         reply_selector(selector, reply);
+    }
+    for (name, rate) in user.rates() {
+        reply.bulk(name.as_bytes());
+        reply.integer(i64::try_from(rate).unwrap_or(i64::MAX));
     }
 }
 

@@ -2,13 +2,14 @@
 
 use fulmar_commands::acl::Password;
 use fulmar_engine::Eviction;
+use fulmar_protocol::command::number::memory_bytes;
 use fulmar_protocol::command::{glob, number};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::KeyEventClasses;
 
 use super::{NodeHandle, unneeded};
 use crate::config::buffer_limit;
-use crate::config::buffer_limit::{BufferLimit, memory_bytes};
+use crate::config::buffer_limit::BufferLimit;
 use crate::config::change::{ConfigChange, TlsFile};
 use crate::config::log_level::LogLevel;
 use crate::config::snapshots::SNAPSHOT_FILE;
@@ -258,8 +259,7 @@ fn save_seconds(text: &[u8]) -> Option<u32> {
 }
 
 /// Replies with the parameters that match any pattern, each once.
-pub(super) fn get(patterns: &[&[u8]], node: &NodeHandle<'_, '_>, reply: &mut dyn ReplySink) {
-    let config = node.config();
+pub(super) fn get(patterns: &[&[u8]], config: &NodeConfig, reply: &mut dyn ReplySink) {
     let mut wanted: Vec<(&[u8], Parameter)> = Vec::new();
     for &pattern in patterns {
         // If a full name is given, the reply has the client's spelling.
@@ -276,7 +276,7 @@ pub(super) fn get(patterns: &[&[u8]], node: &NodeHandle<'_, '_>, reply: &mut dyn
     reply.map(wanted.len());
     for (name, parameter) in wanted {
         reply.bulk(name);
-        reply.bulk(parameter.value(&config).as_bytes());
+        reply.bulk(parameter.value(config).as_bytes());
     }
 }
 

@@ -151,7 +151,9 @@ fn answer(
             client::answer(command, client, node, now, reply)?;
         }
         ConnectionCommand::Command(ref command) => reply_command(command, reply),
-        ConnectionCommand::ConfigGet { patterns } => config::get(patterns, node, reply),
+        ConnectionCommand::ConfigGet { patterns } => {
+            config::get(patterns, &node.config_for(client), reply);
+        }
         ConnectionCommand::ConfigSet { pairs } => {
             config::set(pairs, node)?;
             reply.ok();
@@ -196,7 +198,7 @@ fn answer(
                 facts: node.facts(),
                 sentinel: sentinel::is_sentinel_for(client, node.process())
                     .then(|| sentinel::instances(client, node)),
-                config: node.config(),
+                config: node.config_for(client),
                 stats: node.stats(),
                 cluster: node.cluster(),
                 now,

@@ -60,6 +60,18 @@ impl<'v, 'n> NodeHandle<'v, 'n> {
         node_config(self.process())
     }
 
+    /// The same with the policy of the share to which a client is confined.
+    pub(super) fn config_for(&self, client: &ClientState) -> NodeConfig {
+        let config = self.config();
+        NodeConfig {
+            eviction: self
+                .process()
+                .policy_of_client(client)
+                .unwrap_or(config.eviction),
+            ..config
+        }
+    }
+
     pub(super) fn stats(&mut self) -> NodeStats {
         for shard in self.held_shards() {
             if let Some(tokens) = &mut self.tokens {

@@ -107,6 +107,7 @@ impl NodeHandle<'_, '_> {
                 _ => {}
             }
         }
+        check_shares(process, changes)?;
         change_tls(process, changes)?;
         for change in changes {
             process.change(change);
@@ -128,6 +129,28 @@ impl NodeHandle<'_, '_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Refuses a limit or a policy that would break the rules of shares.
+fn check_shares(process: &Process, changes: &[ConfigChange]) -> Result<(), NotChangeable> {
+    let (mut conditions, mut position) = (process.conditions(), 0);
+    for (place, change) in changes.iter().enumerate() {
+        match *change {
+            ConfigChange::MemoryMax(bytes) => {
+                conditions.limit = usize::try_from(bytes).unwrap_or(usize::MAX);
+            }
+            ConfigChange::Eviction(eviction) => conditions.eviction = eviction,
+            _ => continue,
+        }
+        position = place;
+    }
+    match [process.conditions(), conditions].map(|one| process.shares.check(one)) {
+        [Ok(()), Err(reason)] => Err(NotChangeable::Refused {
+            position,
+            reason: format!("the shares could not be kept: {reason}"),
+        }),
+        _ => Ok(()),
     }
 }
 

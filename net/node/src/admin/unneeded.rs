@@ -1,9 +1,7 @@
 //! Redis's parameters for encodings, lazy freeing and rehashing. Deployment scripts set them, so they are checked and kept,
 //! but they change nothing.
 
-use fulmar_protocol::command::number::parse_i64;
-
-use crate::config::buffer_limit::memory_bytes;
+use fulmar_protocol::command::number::{memory_bytes, parse_i64};
 
 /// Their names, and Redis's defaults.
 pub(super) const PARAMETERS: &[(&str, &str)] = &[

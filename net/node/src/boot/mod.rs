@@ -17,6 +17,7 @@ use crate::host::Host;
 use crate::host::clock::Clock;
 use crate::node::Node;
 use crate::process::{Parts, Process};
+use crate::shares::ShareRules;
 use crate::snapshots::Found;
 use crate::tls::{TlsError, TlsSettings};
 use crate::users::access::Access;
@@ -28,6 +29,7 @@ pub struct Boot {
     ports: Ports,
     hasher: KeyHasher,
     tls: Option<TlsSettings>,
+    shares: ShareRules,
     snapshot: Found,
 }
 
@@ -51,6 +53,9 @@ pub enum BootError {
     /// The file of users can't be used.
     #[error("--aclfile {0}")]
     Users(String),
+    /// The saved rules of shares can't be used.
+    #[error("{0}")]
+    Shares(String),
     /// The certificates or keys can't be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -63,10 +68,10 @@ pub enum BootError {
 }
 
 impl Boot {
-    /// Reads the certificates and the summary of the snapshot, if there are any. `own` is the node's id in its cluster.
+    /// Reads the certificates, the rules of shares and the summary of the snapshot, if there are any. `own` is the node's id in its cluster.
     ///
     /// # Errors
-    /// The certificates can't be used.
+    /// The certificates or the rules can't be used.
     pub fn new(
         mut config: Config,
         ports: Ports,
@@ -77,9 +82,14 @@ impl Boot {
             tls.is_resp_encrypted = ports.tls == Some(ports.resp);
         }
         let tls = config.tls.clone().map(|tls| TlsSettings::new(tls, &*host));
-        let (tls, snapshot) = (tls.transpose()?, Found::examine(&config, own, &*host));
+        let (tls, shares) = (
+            tls.transpose()?,
+            ShareRules::open(&config, own, &host).map_err(BootError::Shares)?,
+        );
+        let snapshot = Found::examine(&config, &shares.policies(config.eviction), own, &*host);
         Ok(Self {
             tls,
+            shares,
             hasher: KeyHasher::new(snapshot.seeds),
             snapshot,
             config,
@@ -155,6 +165,7 @@ impl Boot {
         let run_id = [host.random(), host.random(), host.random() >> 32];
         let process = Process::new(Parts {
             access: access.map_err(BootError::Users)?,
+            shares: self.shares,
             tls: self.tls,
             hasher: self.hasher,
             shards,
@@ -169,6 +180,7 @@ impl Boot {
             config,
             host,
         });
+        process.apply_policies();
         process.apply_parameters();
         Ok(Node::new(process, control))
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use fulmar_protocol::command::number::parse_i64;
+use fulmar_protocol::command::number::{memory_bytes, parse_i64};
 
 /// Limits the messages that wait for a slow client; 0: no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,27 +82,6 @@ pub(crate) fn parse(
         }
     }
     Ok(subscribers)
-}
-
-/// Parses a number of bytes as Redis does: the units of `100mb` are powers of 1,024, those of `100m` powers
-/// of 1,000.
-pub fn memory_bytes(text: &[u8]) -> Option<u64> {
-    let digits = { text.iter() }
-        .take_while(|byte| byte.is_ascii_digit())
-        .count();
-    let (number, unit) = text.split_at(digits);
-    let unit: u64 = match unit.to_ascii_lowercase().as_slice() {
-        b"" | b"b" => 1,
-        b"k" => 1_000,
-        b"kb" => 1 << 10,
-        b"m" => 1_000_000,
-        b"mb" => 1 << 20,
-        b"g" => 1_000_000_000,
-        b"gb" => 1 << 30,
-        _ => return None,
-    };
-    let number: u64 = std::str::from_utf8(number).ok()?.parse().ok()?;
-    number.checked_mul(unit)
 }
 
 #[cfg(test)]

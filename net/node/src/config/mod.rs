@@ -23,6 +23,7 @@ use self::change::ConfigChange;
 use self::cluster::ClusterConfig;
 use self::log_level::LogLevel;
 use self::snapshots::SnapshotConfig;
+use crate::shares::ShareRule;
 use crate::tls::TlsConfig;
 
 /// How a core executes commands on another core's shard.
@@ -143,6 +144,8 @@ pub struct Config {
     pub value_bytes_max: usize,
     /// Which items are evicted.
     pub eviction: Eviction,
+    /// The rules of shares.
+    pub shares: Vec<ShareRule>,
     /// The values of keys with these prefixes are never compressed, nor learnt from.
     pub compression_exempt: Vec<String>,
     /// The characters at which keys are split into parts; `None`: no samples are taken for prefixes and the curve.

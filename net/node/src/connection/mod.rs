@@ -454,6 +454,11 @@ impl Connection {
     /// Notes that `count` more bytes were sent; returns where to continue if there are more.
     #[inline]
     pub(crate) fn sent_part(&mut self, count: usize) -> Option<usize> {
+        if self.output.is_metered
+            && let Some(client) = self.session.client()
+        {
+            client.charge_reply(count, self.progress_at);
+        }
         self.reader.has_taken |= count > 0;
         let sending = self.sending.as_mut()?;
         sending.sent += count;

@@ -22,6 +22,9 @@ impl<B: Backend> Core<'_, B> {
     pub(super) fn tick_memory(&mut self) {
         self.dispatcher.memory.must_shed = true;
         self.balance(Balancer::tick);
+        if let Some(balancer) = &self.balancer {
+            self.process.set_common_bytes(balancer.common_bytes());
+        }
     }
 
     /// Lets the first core take a `step` of balancing, which returns whether it must be resumed soon.

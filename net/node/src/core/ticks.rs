@@ -29,6 +29,7 @@ impl<B: Backend> Core<'_, B> {
             (self.process.snapshots).tick(&self.process.budget, self.dispatcher.now());
             let unix_ms = self.dispatcher.now().unix_ms;
             lock(&self.process.history).tick(unix_ms, || totals(self.process, unix_ms));
+            lock(&self.process.share_trends).tick(self.process, self.dispatcher.now().time);
             let cluster = self.process.cluster.as_ref();
             let is_informed = cluster.is_none_or(|one| one.serving() == Serving::Everything);
             self.process.tracking.catch_up(is_informed);

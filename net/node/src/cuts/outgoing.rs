@@ -179,7 +179,11 @@ impl OutgoingCuts {
 }
 
 fn part_bytes_max(shard: &Shard) -> usize {
-    match shard.budget.as_ref().is_some_and(|budget| budget.is_full()) {
+    match shard
+        .budget
+        .as_ref()
+        .is_some_and(|budget| budget.is_node_full())
+    {
         // No item would make room for a long buffer.
         true => BATCH_BYTES_MAX,
         false => shard

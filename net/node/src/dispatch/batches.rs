@@ -265,6 +265,7 @@ impl<'n> Dispatcher<'n> {
         if batch.remaining().len() == batch.len() {
             self.clock.read();
         }
+        self.process.budget.settle(&mut ());
         self.memory.is_full = self.process.budget.is_full();
         let home = ShardIndex(u16::try_from(batch.home).expect("at most 1,024 shards"));
         let next = batch.remaining().iter().take(PREFETCH_KEYS_MAX);

@@ -23,6 +23,8 @@ pub(crate) enum Event {
     Fiber,
     /// The next tick, until a pause or a sleep is over.
     Tick,
+    /// Its turn by the rates of its user, for at most a minute.
+    Rate,
     /// Memory that other clients hold, for some seconds.
     Memory,
     /// Replicas that lag, as long as they take data.

@@ -129,6 +129,7 @@ impl<'n> Memory<'n> {
     #[inline]
     pub(crate) fn prepare_writes(&mut self) {
         let budget = &self.process.budget;
+        budget.settle(&mut ());
         budget.collect_unused(&mut ());
         if self.is_short {
             self.limit_overdraft();

@@ -43,7 +43,7 @@ use fulmar_cluster::replication::WriteId;
 use fulmar_cluster::{self as cluster, ShardIndex};
 use fulmar_commands::execute;
 use fulmar_commands::table::{CommandId, CommandSpec, Flags, Scope};
-use fulmar_engine::{Database, Key};
+use fulmar_engine::{Database, Key, ShareSet};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_shard::{
@@ -532,7 +532,14 @@ impl<'n> Dispatcher<'n> {
         let stores = flags.contains(Flags::DENY_OOM);
         let drains = call.spec.only_drains() && !Bug::RefusesDrainWhenFull.is_on();
         let is_memcached = matches!(call.form, ReplyForm::Memcached(_));
-        if stores && !is_memcached && chains.is_empty() && budget.is_reserve_low(shards) {
+        let shares = match stores {
+            true => shards.shares_of(&mut call.spec.stored_keys_in(call.argv.args)),
+            false => ShareSet::EMPTY,
+        };
+        // Redis refuses these, but a failover can fill a share, and then they are the way out.
+        let _moving = (call.spec.moves_element() && !budget.is_node_full())
+            .then(|| budget.claim_in(shares, Writes::Freeing(0), shards));
+        if stores && !is_memcached && chains.is_empty() && budget.is_reserve_low(shares, shards) {
             with_sink(*call.form, out, |sink| {
                 sink.error(&CommandError::OutOfMemory);
             });

@@ -124,7 +124,7 @@ impl Waits {
         !self.alarms.is_empty()
     }
 
-    /// Whoever sets an alarm also clears it, whether it has gone off or not.
+    /// Whoever sets a distant alarm also clears it, whether it has gone off or not.
     pub(crate) fn set_alarm(&mut self, alarm: Alarm) {
         self.alarms.insert(alarm);
         self.has_changed = true;

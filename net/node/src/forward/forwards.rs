@@ -334,7 +334,7 @@ impl Forward {
         // One string evicts like a write.
         self.may_write()
             && spec.returns_data(args)
-            && (spec.group != Group::String || budget.has_reserve())
+            && (spec.group != Group::String || budget.needs_claims())
     }
 
     pub(crate) fn kind_of_reply(&self) -> Input {

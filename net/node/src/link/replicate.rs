@@ -54,7 +54,11 @@ pub(crate) fn replicate(
     now: Now,
 ) -> Remaining {
     // No item would make room for a long buffer, so the writes wait in their logs.
-    let bytes_max = if shard.budget.as_ref().is_some_and(|budget| budget.is_full()) {
+    let bytes_max = if shard
+        .budget
+        .as_ref()
+        .is_some_and(|budget| budget.is_node_full())
+    {
         BATCH_BYTES_MAX
     } else {
         LINK_BYTES_MAX

@@ -25,8 +25,10 @@ use crate::locks::lock;
 use crate::push::monitors::Monitors;
 use crate::push::pubsub::{KeyEvents, PubSub};
 use crate::push::tracking::Tracking;
+use crate::report::shares::Trends;
 use crate::script::cache::Scripts;
 use crate::shards::cells::Cells;
+use crate::shares::ShareRules;
 use crate::snapshots::{Found, Snapshots};
 use crate::stats::commands::Durations;
 use crate::stats::counters::{Counter, Counters};
@@ -57,6 +59,7 @@ pub(crate) struct Process {
     pub(crate) monitors: Monitors,
     pub(crate) tracking: Arc<Tracking>,
     pub(crate) access: Access,
+    pub(crate) shares: ShareRules,
     pub(crate) scripts: Scripts,
     pub(crate) snapshots: Snapshots,
     pub(crate) tls: Option<TlsSettings>,
@@ -73,6 +76,7 @@ pub(crate) struct Process {
     pub(crate) tuning: Tuning,
     pub(crate) latency_monitor: LatencyMonitor,
     pub(crate) history: Mutex<History>,
+    pub(crate) share_trends: Mutex<Trends>,
     pub(crate) errors: crate::stats::errors::Errors,
     /// The shared state of the cluster, if this is a node of one.
     pub(crate) cluster: Option<Shared>,
@@ -93,6 +97,7 @@ pub(crate) struct Parts {
     pub(crate) host: Arc<dyn Host>,
     pub(crate) config: Config,
     pub(crate) access: Access,
+    pub(crate) shares: ShareRules,
     pub(crate) tls: Option<TlsSettings>,
     pub(crate) hasher: KeyHasher,
     pub(crate) shards: Vec<Shard>,
@@ -154,6 +159,8 @@ impl Process {
             pubsub,
             monitors: Monitors::default(),
             access: parts.access,
+            shares: parts.shares,
+            share_trends: Mutex::default(),
             scripts: Scripts::new(&parts.config),
             tls: parts.tls,
             run_id: parts.run_id,
@@ -210,12 +217,13 @@ impl Process {
         self.budget
             .set_limit(usize::try_from(bytes).unwrap_or(usize::MAX));
         self.tracking.set_memory_bytes_max(bytes);
+        self.apply_policies();
     }
 
     /// The shards follow at their next tick.
     pub(crate) fn set_eviction(&self, eviction: fulmar_engine::Eviction) {
         self.tuning.set_eviction(eviction);
-        self.budget.set_eviction(eviction);
+        self.apply_policies();
     }
 
     /// How LRU and S3-FIFO compare on all shards.

@@ -182,7 +182,10 @@ fn write_memory(report: &Report, out: &mut String) -> fmt::Result {
     field(
         out,
         "maxmemory_policy_in_use",
-        maxmemory_policy(report.stats.shards.eviction),
+        maxmemory_policy(match report.config.eviction {
+            Eviction::Auto => report.stats.shards.eviction,
+            fixed => fixed,
+        }),
     )?;
     field(out, "compression", report.config.compression)?;
     field(out, "compressed_keys", engine.compressed_items)?;

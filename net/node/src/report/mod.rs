@@ -7,3 +7,4 @@ pub(crate) mod info;
 pub(crate) mod metrics;
 pub(crate) mod overview;
 pub(crate) mod risks;
+pub(crate) mod shares;

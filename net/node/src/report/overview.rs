@@ -11,6 +11,7 @@ use fulmar_shard::survey::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::shares::ShareLine;
 use crate::locks::lock;
 use crate::process::Process;
 use crate::stats::history::Point;
@@ -44,6 +45,7 @@ pub(crate) struct Overview {
     keys_count: u64,
     nodes: Vec<NodeLine>,
     saved_bytes: u64,
+    shares: Vec<ShareLine>,
     /// Of the nodes that have LRU, and of those that have S3-FIFO.
     comparisons: [[f64; 3]; 2],
 }
@@ -142,6 +144,7 @@ impl Overview {
         {
             own.comparisons[place] = process.comparison().0;
         }
+        own.shares = ShareLine::all_of(process);
         let history = lock(&process.history);
         (own.history, own.latest) = (history.points.iter().copied().collect(), history.latest);
         own.limit_bytes = process.budget.limit() as u64;
@@ -191,6 +194,10 @@ impl Overview {
             .zip(other.comparisons.as_flattened())
             .for_each(|(sum, more)| *sum += more);
         self.nodes.append(&mut other.nodes);
+        self.shares.append(&mut other.shares);
+        self.shares.sort_by_key(|share| share.name.clone());
+        self.shares
+            .dedup_by(|next, sum| (next.name == sum.name).then(|| sum.add(next)).is_some());
     }
 
     /// The policy that would miss less than the present one, if any.
@@ -274,6 +281,11 @@ impl Overview {
             .map(|(reads, writes, key)| json!({"key": text(key), "reads": reads, "writes": writes}))
             .collect();
         all["slow"] = slow.collect();
+        all["shares"] = self
+            .shares
+            .iter()
+            .filter_map(|share| share.show(user))
+            .collect();
         all["saved_bytes"] = self.saved_bytes.into();
         all["better_eviction"] = self.better_eviction().into();
         (all["limit_bytes"], all["keys"], all["nodes"]) = (
@@ -311,7 +323,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
     text
 }
 
-fn rounded(number: f64) -> f64 {
+pub(super) fn rounded(number: f64) -> f64 {
     (number * 1e3).round() / 1e3
 }
 

@@ -1,4 +1,4 @@
-//! Checks whether a client may send a command now: by its user's rights, its subscriptions, loading and CLIENT PAUSE.
+//! Checks whether a client may send a command now: by its user's rights and rates, its subscriptions, loading and CLIENT PAUSE.
 
 use fulmar_commands::table::lookup;
 use fulmar_commands::table::{CommandId, CommandSpec, Flags, Group, Scope};
@@ -17,8 +17,11 @@ impl Client {
         &mut self,
         spec: &CommandSpec,
         args: &[&[u8]],
-        context: &Context<'_, '_>,
+        context: &mut Context<'_, '_>,
     ) -> Attempt {
+        if self.checks.has_rates {
+            self.delay(spec, context)?;
+        }
         if self.origin.is_resp() {
             self.permit(spec, args, context.dispatcher)?;
         }
@@ -125,10 +128,27 @@ impl Client {
         !is_exempt && (!only_writes || writes)
     }
 
+    /// The first attempt of a request that must be admitted.
+    #[cold]
+    pub(super) fn attempt_restricted(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        if self.checks.has_rates {
+            context.output.is_metered = true;
+            self.charge_request(request, context.dispatcher);
+        }
+        match self.checks.is_monitored {
+            true => self.attempt_monitored(request, context),
+            false => self.attempt(request, context),
+        }
+    }
+
     /// Attempts a request, and shows it to the clients that use MONITOR: a script before the commands that it calls,
     /// and others when they have been executed.
     #[cold]
-    pub(super) fn attempt_monitored(
+    fn attempt_monitored(
         &mut self,
         request: &mut Request<'_, '_>,
         context: &mut Context<'_, '_>,

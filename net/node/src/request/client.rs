@@ -7,10 +7,10 @@ use fulmar_cluster::Epoch;
 use fulmar_commands::Transaction;
 use fulmar_commands::acl::User;
 use fulmar_commands::table::CommandId;
-use fulmar_shard::Database;
-use fulmar_shard::{Input, Now, Transit, Waiter};
+use fulmar_shard::{Database, Input, Now, Transit, Waiter};
 
 use super::jobs::news::News;
+use super::rates::Meter;
 use super::submit::RunningJob;
 use super::writes::Writes;
 use super::{Context, Stage};
@@ -65,6 +65,8 @@ pub(super) struct Checks {
     pub(super) is_restricted: bool,
     /// The client's user may not do everything.
     pub(super) is_limited: bool,
+    /// Its user may do only so much in a second.
+    pub(super) has_rates: bool,
     /// Some commands are paused.
     pub(super) is_paused: bool,
     /// There are clients that use MONITOR.
@@ -93,6 +95,7 @@ pub(crate) struct Client {
     /// The version of the users when its own was last looked up.
     users_generation: u64,
     pub(super) checks: Checks,
+    pub(super) meter: Meter,
     /// Set while a write with an id is executed. One that ends later takes it along.
     pub(super) receipt: Option<Box<DueReceipt>>,
     /// A [long reply](super::jobs::long_reply) to its present command was given up.
@@ -171,6 +174,7 @@ impl Client {
             foreign_keys: Vec::new(),
             users_generation,
             checks: Checks::default(),
+            meter: Meter::default(),
             receipt: None,
             reads_at_once: false,
             waiter: None,
@@ -274,7 +278,11 @@ impl Client {
                 self.state.login = Login::Required;
             }
             self.state.login = self.state.login.max(Login::of_new_client(user));
-            self.state.user = Arc::clone(user);
+            self.renew_user(user);
+        } else if self.checks.has_rates
+            && let Some(user) = access.users().get(self.state.user.name())
+        {
+            self.renew_user(user);
         }
         self.users_generation = generation;
         self.restrict(dispatcher);
@@ -307,7 +315,9 @@ impl Client {
         self.checks.is_whole = process.is_whole();
         self.checks.has_lost_database =
             state.database != Database::FIRST && process.databases().is_spread;
+        self.checks.has_rates = self.origin.can_wait() && state.user.has_rates();
         self.checks.is_restricted = self.checks.is_paused
+            || self.checks.has_rates
             || self.checks.has_lost_database
             || self.is_read_only()
             || self.origin == Origin::Operator
@@ -331,7 +341,9 @@ impl Client {
     fn empty_mailbox(&self, output: &mut Output) {
         let mailbox = &self.registration.mailbox;
         if self.stage() != Some(Stage::Replying) {
+            let before = output.pushed_bytes();
             output.push(|out| mailbox.empty(out, self.state.version()));
+            self.exempt_pushes(output.pushed_bytes() - before);
         }
     }
 

@@ -26,6 +26,7 @@ mod long_command;
 mod paced;
 mod place;
 mod queue;
+mod rates;
 mod submit;
 mod tracked;
 mod writes;

@@ -108,8 +108,8 @@ impl Client {
             "no command overtakes the one that its client waits for"
         );
         self.state.last_command = Some(request.spec.id);
-        let attempt = match self.checks.is_monitored {
-            true => self.attempt_monitored(request, context),
+        let attempt = match self.checks.is_restricted {
+            true => self.attempt_restricted(request, context),
             false => self.attempt(request, context),
         };
         if attempt.is_ok()

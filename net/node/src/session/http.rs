@@ -93,8 +93,7 @@ impl HttpSession {
             if self.decoder.buffered_bytes().min(len) <= UNASKED_BYTES_MAX {
                 return Ok(());
             }
-            self.body
-                .begin(context.dispatcher.placement().shard_of(key), len);
+            self.body.begin(key, len, context);
         }
         self.body
             .prepare_part((0, input_bytes), &mut self.client, context)?;
@@ -110,6 +109,7 @@ impl HttpSession {
         if self.users_generation != Some(access.generation()) {
             self.users_generation = Some(access.generation());
             let (users, certified) = (access.users(), self.certified.clone());
+            self.decoder.names_users = users.iter().any(|user| user.has_rates());
             self.decoder
                 .set_gate(Box::new(fulmar_commands::acl::Credentials {
                     users,
@@ -216,6 +216,7 @@ impl HttpSession {
                     *consumed += used;
                     let form = form.at(unix_seconds);
                     self.is_closing = !form.keep_alive();
+                    self.client.charge_to(&options.user, context.dispatcher);
                     let has_versions = (context.dispatcher.nodes())
                         .is_none_or(|nodes| nodes.format_level() >= FormatLevel::EFFECTS);
                     let (position, bytes_count) = (VALUE, self.body.bytes_count);

@@ -1,8 +1,8 @@
 //! Long values of a command that is arriving. Each part is written to the engine of the key's shard at once.
 
 use fulmar_cluster::ShardIndex;
-use fulmar_engine::{Rooms, StoreError};
-use fulmar_shard::{StagedChain, Transit};
+use fulmar_engine::{Database, Rooms, ShareSet, StoreError};
+use fulmar_shard::{StagedChain, Transit, Writes};
 
 use crate::dispatch::halt::{Attempt, Event};
 use crate::request::{Client, Context};
@@ -18,8 +18,8 @@ pub(super) struct IncomingBody {
     shard: Option<ShardIndex>,
     /// The length of the last value, as far as it is known.
     len: usize,
-    /// The last value has yet to get its chain.
-    is_new: bool,
+    /// The key of the last value, if that has yet to get its chain.
+    new_key: Option<Box<[u8]>>,
     /// Bytes for which there was no memory yet.
     waiting: Vec<u8>,
 }
@@ -30,10 +30,10 @@ impl IncomingBody {
     }
 
     /// A value of at least `len` bytes begins.
-    pub(super) fn begin(&mut self, shard: ShardIndex, len: usize) {
-        self.shard = Some(shard);
+    pub(super) fn begin(&mut self, key: &[u8], len: usize, context: &Context<'_, '_>) {
+        self.shard = Some(context.dispatcher.placement().shard_of(key));
         self.chains.push(None);
-        (self.len, self.is_new) = (len, true);
+        (self.len, self.new_key) = (len, Some(key.into()));
     }
 
     /// Makes room for the next bytes of a command of which a decoder has `buffered_bytes`.
@@ -44,6 +44,9 @@ impl IncomingBody {
         client: &mut Client,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
+        if self.new_key.is_some() {
+            client.prepay(self.len, context)?;
+        }
         if self.is_waiting() {
             // Its bytes wait for room in their shard.
         } else if buffered_bytes + self.bytes_count
@@ -54,11 +57,16 @@ impl IncomingBody {
             let is_streamed = self.bytes_count > buffered_bytes;
             client.make_room(if is_streamed { 0 } else { input_bytes }, context)?;
         }
-        self.prepare(&mut client.transit, context)
+        self.prepare(client.state.database, &mut client.transit, context)
     }
 
     /// Takes the token of the value's shard, if there is a value, and stores what has waited.
-    fn prepare(&mut self, transit: &mut Transit, context: &mut Context<'_, '_>) -> Attempt {
+    fn prepare(
+        &mut self,
+        database: Database,
+        transit: &mut Transit,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
         let Some(shard) = self.shard else {
             return Ok(());
         };
@@ -66,11 +74,21 @@ impl IncomingBody {
             return Err(Event::Turn.into());
         }
         let budget = &context.dispatcher.process().budget;
-        // One that can never fit would evict everything in vain.
-        let is_new = std::mem::take(&mut self.is_new) && self.len < budget.limit();
-        if let (true, Some(place)) = (is_new, self.chains.last_mut()) {
-            let chain = context.tokens.shard(shard).chain_begin(self.len);
-            *place = Some(StagedChain { shard, chain });
+        if let (Some(key), Some(place)) = (self.new_key.take(), self.chains.last_mut()) {
+            let held = context.tokens.shard(shard);
+            let share = held.cache().shares().of_key(database, &key);
+            // One that can never fit would evict everything in vain.
+            *place =
+                (self.len < budget.value_bytes_max(held.cache(), share)).then(|| StagedChain {
+                    shard,
+                    chain: held.chain_begin(share, self.len),
+                });
+            // What its share can evict may be in other shards.
+            budget.admits(
+                Writes::Storing(self.len),
+                ShareSet::EMPTY.with(share),
+                context.tokens,
+            );
         }
         budget.prepare_value(self.len, context.tokens);
         if !self.is_waiting() {
@@ -99,7 +117,9 @@ impl IncomingBody {
         let budget = &context.dispatcher.process().budget;
         match shard.chain_push(&mut staged.chain, bytes) {
             Ok(()) => {}
-            Err(StoreError::OutOfMemory) if budget.may_fit_later(self.len) => {
+            Err(StoreError::OutOfMemory)
+                if budget.may_fit_later(self.len, shard.cache(), staged.chain.share()) =>
+            {
                 self.waiting = bytes[staged.chain.len() - len..].to_vec();
             }
             Err(_) => return shard.free_staged(staged),

@@ -212,10 +212,7 @@ impl MemcachedSession {
             }
             Decoded::ValueBegin(command, bytes_count) => {
                 let (args, mut value) = (command.with_args(Pending::of), IncomingBody::default());
-                value.begin(
-                    context.dispatcher.placement().shard_of(args.args()[1]),
-                    bytes_count,
-                );
+                value.begin(args.args()[1], bytes_count, context);
                 self.arriving = Some(Box::new(Arriving {
                     args,
                     form: command.form,

@@ -218,8 +218,7 @@ impl RespSession {
                 consumed: used,
             } => {
                 *consumed += used;
-                let shard = context.dispatcher.placement().shard_of(key);
-                self.body.begin(shard, staged.bytes_count);
+                self.body.begin(key, staged.bytes_count, context);
             }
             Decoded::StagedPart {
                 bytes,

@@ -47,7 +47,7 @@ pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
         Event::Key | Event::Lock => dispatcher.wait(Wake::Keys, id),
         Event::Tick => dispatcher.wait(Wake::Tick, id),
         Event::Replicas => dispatcher.wait_for_replicas(id),
-        Event::Reply | Event::Element => {}
+        Event::Reply | Event::Element | Event::Rate => {}
     }
     Stop::Wait
 }

@@ -17,8 +17,8 @@ pub(crate) const KEPT: &str = "It is kept, and renamed to cache.snapshot.refused
 pub(crate) struct Found {
     /// `None`: it starts empty.
     pub(super) contents: Option<Contents>,
-    /// Only its keys without a TTL are loaded.
-    pub(super) skips_expiring: bool,
+    /// Only the keys that may not be evicted are loaded.
+    pub(super) skips_evictable: bool,
     /// The other members of its cluster are likely to load snapshots, whatever has become of this one.
     pub(crate) is_expected: bool,
     /// The ranges of which the node was last the primary.
@@ -28,11 +28,16 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// Looks at the file, and logs why it is not loaded. `own` is the node's id in its cluster.
-    pub(crate) fn examine(config: &Config, own: Option<NodeId>, host: &dyn Host) -> Self {
+    /// Looks at the file, and logs why it is not loaded. `policies` are those of all shares, and `own` is the node's id in its cluster.
+    pub(crate) fn examine(
+        config: &Config,
+        policies: &[Eviction],
+        own: Option<NodeId>,
+        host: &dyn Host,
+    ) -> Self {
         let mut found = Self {
             contents: None,
-            skips_expiring: false,
+            skips_evictable: false,
             is_expected: (config.snapshots.as_ref())
                 .is_some_and(|one| one.every.is_some() && !one.age_max.is_zero()),
             primaries: RangeSet::EMPTY,
@@ -50,9 +55,9 @@ impl Found {
             .map_err(|damage| damage.to_string())
             .and_then(|mut contents| {
                 check_fit(&contents.summary, config, own)?;
-                let skips = check_age(&mut contents, (snapshots, config.eviction), host);
+                let skips = check_age(&mut contents, (snapshots, policies), host);
                 found.is_expected = skips.is_ok();
-                found.skips_expiring = skips?;
+                found.skips_evictable = skips?;
                 Ok(contents)
             });
         match checked {
@@ -86,10 +91,10 @@ fn check_fit(summary: &Summary, config: &Config, own: Option<NodeId>) -> Result<
     }
 }
 
-/// A snapshot that writes may have followed brings back what they deleted. Returns whether its keys with a TTL are too old.
+/// A snapshot that writes may have followed brings back what they deleted. Returns whether its evictable keys are too old.
 fn check_age(
     contents: &mut Contents,
-    (config, eviction): (&SnapshotConfig, Eviction),
+    (config, policies): (&SnapshotConfig, &[Eviction]),
     host: &dyn Host,
 ) -> Result<bool, String> {
     let (summary, mark) = (&contents.summary, mark_of(contents.id()));
@@ -105,14 +110,14 @@ fn check_age(
         Ok(false)
     } else if !is_old
         || config.loads_protected_keys
-            && !eviction.may_lose(false)
+            && policies.iter().any(|policy| !policy.may_lose(false))
             && !Bug::DropsProtectedKeys.is_on()
     {
         contents.summary.occasion = Occasion::Running;
         tracing::warn!(
             "the snapshot is {seconds} s old, and keys that were deleted since then come back"
         );
-        Ok(is_old && eviction.may_lose(true))
+        Ok(is_old && policies.iter().any(|policy| policy.may_lose(true)))
     } else {
         Err(format!(
             "writes may have followed it, and it is {seconds} s old; --snapshot-max-age is {seconds_max}"

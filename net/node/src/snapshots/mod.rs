@@ -39,8 +39,8 @@ pub(crate) struct Snapshots {
     pub(super) seeds: [u64; 4],
     /// See [`Found::primaries`].
     pub(super) primaries: RangeSet,
-    /// See [`Found::skips_expiring`].
-    pub(super) skips_expiring: bool,
+    /// See [`Found::skips_evictable`].
+    pub(super) skips_evictable: bool,
     /// Some core may have work.
     pub(super) is_active: AtomicBool,
     pub(super) is_loading: AtomicBool,
@@ -110,7 +110,7 @@ impl Snapshots {
         let snapshots = Self {
             seeds: found.seeds,
             primaries: found.primaries,
-            skips_expiring: found.skips_expiring,
+            skips_evictable: found.skips_evictable,
             is_active: AtomicBool::new(load.is_some()),
             is_loading: AtomicBool::new(load.is_some()),
 

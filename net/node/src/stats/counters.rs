@@ -27,6 +27,7 @@ pub(crate) struct Counters {
     pub(crate) lacks_room: Counter,
     pub(crate) buffers_exhausted: Counter,
     pub(crate) accepts_failed: Counter,
+    pub(crate) delayed_commands: Counter,
     pub(crate) forwards_sent: Counter,
     pub(crate) forwards_retried: Counter,
     pub(crate) forwards_failed: Counter,

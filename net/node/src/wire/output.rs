@@ -65,6 +65,8 @@ pub(crate) struct Output {
     pub(crate) avoids_batches: bool,
     /// Nothing is sent for now.
     pub(crate) is_held: bool,
+    /// What is sent may count towards a user's rate.
+    pub(crate) is_metered: bool,
 }
 
 impl Output {

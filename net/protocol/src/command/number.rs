@@ -93,6 +93,37 @@ pub fn parse_float(text: &[u8]) -> Option<f64> {
     Some(value)
 }
 
+/// Parses a number of bytes as Redis does: the units of `100mb` are powers of 1,024, those of `100m` powers
+/// of 1,000.
+pub fn memory_bytes(text: &[u8]) -> Option<u64> {
+    let digits = { text.iter() }
+        .take_while(|byte| byte.is_ascii_digit())
+        .count();
+    let (number, unit) = text.split_at(digits);
+    let unit: u64 = match unit.to_ascii_lowercase().as_slice() {
+        b"" | b"b" => 1,
+        b"k" => 1_000,
+        b"kb" => 1 << 10,
+        b"m" => 1_000_000,
+        b"mb" => 1 << 20,
+        b"g" => 1_000_000_000,
+        b"gb" => 1 << 30,
+        _ => return None,
+    };
+    let number: u64 = std::str::from_utf8(number).ok()?.parse().ok()?;
+    number.checked_mul(unit)
+}
+
+/// The same, where `100MiB` is allowed as well.
+pub fn parse_size(text: &[u8]) -> Option<u64> {
+    match text {
+        [number @ .., unit, b'i' | b'I', b @ (b'b' | b'B')] if unit.is_ascii_alphabetic() => {
+            memory_bytes(&[number, &[*unit, *b]].concat())
+        }
+        _ => memory_bytes(text),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::{any, prop_assert_eq, proptest};

@@ -65,6 +65,8 @@ pub enum Decoded<'a> {
 pub struct Decoder {
     config: Arc<Config>,
     gate: Box<dyn Gate>,
+    /// Whether [`Options::user`] is set for all requests.
+    pub names_users: bool,
     is_proven: bool,
     state: State,
     key: Vec<u8>,
@@ -99,6 +101,7 @@ impl Decoder {
         Self {
             config,
             gate: Box::new(Open),
+            names_users: false,
             is_proven: false,
             state: State::Head(HeadScan::default()),
             key: Vec::new(),
@@ -209,6 +212,9 @@ impl Decoder {
             &*self.gate,
             (&mut self.key, &mut self.options),
         );
+        if self.names_users {
+            self.options.user = self.gate.name(head.authorization);
+        }
         let form = ReplyForm {
             kind: match (&validated, head.method) {
                 (Ok(Route::Key(_)), Method::Get) => {

@@ -21,7 +21,7 @@ pub struct Options {
     if_none_match: Option<String>,
     /// The value is the body, and not in JSON.
     pub(super) is_raw: bool,
-    /// For a page that shows keys: the name of its user.
+    /// The name of its user: for a page that shows keys, or if the decoder was asked for it.
     pub user: Vec<u8>,
     /// `scope=node`.
     pub is_local: bool,

@@ -174,9 +174,22 @@ impl Learner {
         } else {
             FREE_PERCENT.0
         };
-        state.is_short = is_allowed
-            && !state.is_off
-            && (is_early || (free as u64) < saved + (limit / 100 * percent) as u64);
+        let is_short =
+            |free: usize, limit: usize| (free as u64) < saved + (limit / 100 * percent) as u64;
+        let shares = self.budget.shares();
+        let has_short_share = shares.iter().any(|(id, share)| {
+            is_short(
+                share.bytes_max.saturating_sub(shares.usage().bytes_of(id)),
+                share.bytes_max,
+            )
+        });
+        state.is_short =
+            is_allowed && !state.is_off && (is_early || is_short(free, limit) || has_short_share);
+        let least_limit = shares
+            .iter()
+            .map(|(_, share)| share.bytes_max)
+            .fold(limit, usize::min)
+            .max(limit / 8);
         if !state.is_short {
             (state.plan, state.schedule) = (None, None);
         }
@@ -187,7 +200,7 @@ impl Learner {
                 if is_early {
                     EARLY_BYTES
                 } else {
-                    limit / shards_count
+                    least_limit / shards_count
                 } as u64,
                 now,
             )
@@ -227,9 +240,13 @@ impl Learner {
         let each = DICTIONARY_BYTES_MAX
             + self.budget.shards_count() * (DICTIONARY_BYTES_MAX + COMPRESSED_BYTES.end());
         let groups_max = (room / (each + Codebook::BYTES)).clamp(1, DICTIONARIES_MAX / 2 - 1);
+        let shares_count = self.budget.shares().iter().count();
         Quota {
             groups_max,
-            dictionaries_max: (room / each).clamp(2 * (groups_max + 1), DICTIONARIES_MAX),
+            has_one_share: shares_count == 1,
+            dictionaries_max: (room / each)
+                .max(2 * groups_max + shares_count + 1)
+                .min(DICTIONARIES_MAX),
         }
     }
 

@@ -15,7 +15,7 @@ mod tests;
 use std::sync::Arc;
 
 use fulmar_cluster::FormatLevel;
-use fulmar_engine::{Cache, Codebook, Effort, Guide, Key, Time};
+use fulmar_engine::{Cache, Codebook, Effort, Guide, Key, ShareId, Shares, Time};
 
 pub use self::learner::{Learner, Lesson};
 use self::learner::{Outlook, Report};
@@ -51,6 +51,8 @@ pub enum Demand {
 /// A shard's part.
 pub(crate) struct Compression {
     pub(crate) learner: Arc<Learner>,
+    /// Those for which the plan was learnt.
+    shares: Arc<Shares>,
     outlook: Outlook,
     reviewed_at: Option<Time>,
     /// The samples that it is drawing.
@@ -70,10 +72,10 @@ struct ShardGuide<'a> {
 }
 
 impl Guide for ShardGuide<'_> {
-    fn codebook(&self, key: &[u8]) -> Option<&Codebook> {
+    fn codebook(&self, share: ShareId, key: &[u8]) -> Option<&Codebook> {
         let is_hot = self.compression.hot_keys.iter().any(|hot| *hot.key == *key);
         self.plan
-            .codebook(key)
+            .codebook(share, key)
             .filter(|_| !is_hot && !self.compression.learner.is_exempt(key))
     }
 
@@ -87,6 +89,7 @@ impl Shard {
     pub fn learn_with(&mut self, learner: Arc<Learner>) {
         self.compression = Some(Box::new(Compression {
             learner,
+            shares: Arc::clone(self.cache.shares()),
             outlook: Outlook::default(),
             reviewed_at: None,
             lesson: None,
@@ -212,6 +215,10 @@ impl Shard {
             .replica
             .as_mut()
             .is_some_and(|replica| replica.replication.take_flush())
+            || self.compression.as_ref().is_some_and(|own| {
+                !Arc::ptr_eq(&own.shares, self.cache.shares())
+                    && !own.shares.divides_like(self.cache.shares())
+            })
         {
             self.forget_dictionaries();
         }
@@ -262,7 +269,7 @@ impl Shard {
         }
     }
 
-    /// Dictionaries and samples have pieces of values, so they must not outlive a flush.
+    /// Dictionaries and samples have pieces of values, so they must not outlive a flush or a change of the shares.
     pub(crate) fn forget_dictionaries(&mut self) {
         if let Some(own) = self.compression.take() {
             own.learner.forget();

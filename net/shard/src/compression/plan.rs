@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use fulmar_engine::{Codebook, Compressor, Dictionary, Effort};
+use fulmar_engine::{Codebook, Compressor, Dictionary, Effort, ShareId};
 
 use super::samples::Samples;
 
@@ -21,12 +21,12 @@ const IMPROVEMENT_DIVISOR: usize = 16;
 /// A longer word in a key is an id.
 const WORD_BYTES_MAX: usize = 20;
 
-/// The keys that differ only in their ids, such as `user:17:cart` and `user:4f2a:cart`.
+/// The keys of one share that differ only in their ids, such as `user:17:cart` and `user:4f2a:cart`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Group(u32);
+pub(super) struct Group(ShareId, u32);
 
 impl Group {
-    pub(super) fn of(key: &[u8]) -> Self {
+    pub(super) fn of(share: ShareId, key: &[u8]) -> Self {
         let is_name = |word: &&[u8]| {
             word.len() <= WORD_BYTES_MAX
                 && !word.iter().any(u8::is_ascii_digit)
@@ -36,9 +36,12 @@ impl Group {
             .split(|byte| !byte.is_ascii_alphanumeric())
             .filter(is_name)
             .flatten();
-        Self(letters.fold(0, |hash, &byte| {
-            hash.wrapping_mul(131).wrapping_add(byte.into())
-        }))
+        Self(
+            share,
+            letters.fold(0, |hash, &byte| {
+                hash.wrapping_mul(131).wrapping_add(byte.into())
+            }),
+        )
     }
 }
 
@@ -48,26 +51,36 @@ type Choice = Option<Arc<Codebook>>;
 #[derive(Default)]
 pub(super) struct Plan {
     groups: BTreeMap<Group, Choice>,
-    rest: Choice,
+    /// A dictionary has pieces of values, so no two shares use the same.
+    rest: BTreeMap<ShareId, Choice>,
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct Quota {
     pub(super) groups_max: usize,
+    pub(super) has_one_share: bool,
     /// Including those that only old items use.
     pub(super) dictionaries_max: usize,
 }
 
 impl Plan {
-    pub(super) fn codebook(&self, key: &[u8]) -> Option<&Codebook> {
+    pub(super) fn codebook(&self, share: ShareId, key: &[u8]) -> Option<&Codebook> {
         self.groups
-            .get(&Group::of(key))
-            .unwrap_or(&self.rest)
+            .get(&Group::of(share, key))
+            .or_else(|| self.rest.get(&share))?
             .as_deref()
     }
 
     fn choices(&self) -> impl Iterator<Item = &Choice> + Clone {
-        self.groups.values().chain([&self.rest])
+        self.groups.values().chain(self.rest.values())
+    }
+
+    fn codebooks_of(&self, share: ShareId) -> impl Iterator<Item = &Arc<Codebook>> {
+        self.groups
+            .range(Group(share, 0)..=Group(share, u32::MAX))
+            .map(|(_, choice)| choice)
+            .chain(self.rest.get(&share))
+            .flatten()
     }
 
     /// Each of them once.
@@ -86,6 +99,7 @@ impl Plan {
     pub(super) fn is_like(&self, other: &Self) -> bool {
         let address = |choice: &Choice| choice.as_ref().map(Arc::as_ptr);
         self.groups.keys().eq(other.groups.keys())
+            && self.rest.keys().eq(other.rest.keys())
             && self.choices().map(address).eq(other.choices().map(address))
     }
 
@@ -110,26 +124,39 @@ impl Plan {
         let mut judge = Judge {
             old: self,
             known,
+            has_one_share: quota.has_one_share,
             new_max,
             compressor: Compressor::default(),
         };
-        let (mut groups, mut rest) = (BTreeMap::new(), Vec::new());
+        let (mut groups, mut rest) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
         for (group, samples) in by_size {
+            let rest = rest.entry(group.0).or_default();
             let has_room = groups.len() < quota.groups_max;
             match self.groups.get(&group) {
                 old if has_room && bytes_of(&samples) >= GROUP_BYTES_MIN => {
-                    _ = groups.insert(group, judge.choose(&samples, old.cloned().flatten()));
+                    _ = groups.insert(
+                        group,
+                        judge.choose(group.0, &samples, old.cloned().flatten()),
+                    );
                 }
                 Some(old) if has_room => _ = groups.insert(group, old.clone()),
                 _ => rest.extend(samples),
             }
         }
-        let rest = match bytes_of(&rest) {
-            REST_BYTES_MIN.. => judge.choose(&rest, self.rest.clone()),
-            1.. if self.rest.is_some() => self.rest.clone(),
-            _ => groups.values().flatten().next().cloned(),
+        let mut plan = Self {
+            groups,
+            rest: BTreeMap::new(),
         };
-        Self { groups, rest }
+        for (share, samples) in rest {
+            let old = self.rest.get(&share).cloned().flatten();
+            let choice = match bytes_of(&samples) {
+                REST_BYTES_MIN.. => judge.choose(share, &samples, old),
+                1.. if old.is_some() => old,
+                _ => plan.codebooks_of(share).next().cloned(),
+            };
+            plan.rest.extend(choice.map(|choice| (share, Some(choice))));
+        }
+        plan
     }
 }
 
@@ -137,12 +164,14 @@ impl Plan {
 struct Judge<'a> {
     old: &'a Plan,
     known: Vec<Arc<Dictionary>>,
+    /// Otherwise it is not known whose a dictionary is, unless the old plan has it.
+    has_one_share: bool,
     new_max: usize,
     compressor: Compressor,
 }
 
 impl Judge<'_> {
-    fn choose(&mut self, samples: &[&[u8]], present: Choice) -> Choice {
+    fn choose(&mut self, share: ShareId, samples: &[&[u8]], present: Choice) -> Choice {
         let held_out: Vec<_> = samples.iter().copied().step_by(HELD_OUT_GAP).collect();
         let mut block = Vec::new();
         let mut measure = |codebook: Arc<Codebook>| {
@@ -155,14 +184,15 @@ impl Judge<'_> {
             (stored.sum::<usize>(), codebook)
         };
         let mut best = present.map(&mut measure).or_else(|| {
-            let codebooks = self.known.iter().map(|dictionary| {
+            let codebooks = self.known.iter().filter_map(|dictionary| {
                 let in_use = self
                     .old
-                    .codebooks()
+                    .codebooks_of(share)
                     .find(|one| Arc::ptr_eq(one.dictionary(), dictionary));
-                in_use
-                    .cloned()
-                    .unwrap_or_else(|| Arc::new(Codebook::new(Arc::clone(dictionary))))
+                in_use.cloned().or_else(|| {
+                    self.has_one_share
+                        .then(|| Arc::new(Codebook::new(Arc::clone(dictionary))))
+                })
             });
             codebooks.map(&mut measure).min_by_key(|&(bytes, _)| bytes)
         });

@@ -56,7 +56,7 @@ impl Samples {
             let drawn = cache
                 .sample_memory(random.next(), now)
                 .inspect(|_| self.items_count += 1);
-            let Some((_, item)) =
+            let Some((database, item)) =
                 drawn.filter(|(_, item)| item.is_compressible() && is_wanted(item.key()))
             else {
                 continue;
@@ -67,8 +67,10 @@ impl Samples {
             {
                 self.bytes.reserve(item.value().len());
                 item.value().copy_to(&mut self.bytes);
-                self.lengths
-                    .push((Group::of(item.key()), item.value().len()));
+                self.lengths.push((
+                    Group::of(cache.shares().of_key(database, item.key()), item.key()),
+                    item.value().len(),
+                ));
             }
         }
         let len = self.bytes.len();

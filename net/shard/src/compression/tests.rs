@@ -88,7 +88,7 @@ fn word(number: u64) -> Vec<u8> {
 #[test]
 fn keys_that_differ_in_their_ids_are_one_group() {
     let [one, two, other] = ["user:17:cart", "user:0b9e-beef-77:cart", "user:17:profile"]
-        .map(|key| Group::of(key.as_bytes()));
+        .map(|key| Group::of(fulmar_engine::ShareId::DEFAULT, key.as_bytes()));
     assert!(one == two && one != other);
 }
 

@@ -92,7 +92,10 @@ impl Entry<'_, '_> {
         fill: impl FnOnce(&mut CollectionEdit<'_, '_>) -> Result<(), CommandError>,
     ) -> Result<usize, CommandError> {
         self.shard.collection_effect_bytes_max()?;
-        let mut draft = self.shard.cache.draft_begin(kind);
+        let mut draft = self
+            .shard
+            .cache
+            .draft_begin(self.shard.cache.share_of(&self.key), kind);
         let mut editor = (self.shard.cache.draft_editor(&mut draft)).expect("it is new");
         let filled = fill(&mut CollectionEdit::unlogged(&mut editor));
         self.store_filled((draft, filled), expiry, event)
@@ -151,21 +154,23 @@ impl Keyspace<'_> {
         let item = self.shards.at(from.0.index()).cache.peek(&from.1, now.time);
         if let Some(copy) = item.and_then(|item| PackedCopy::of(&item.collection()?)) {
             let shard = self.shards.at(target.index());
-            let draft = shard.cache.draft_of(copy);
+            let draft = shard.cache.draft_of(shard.cache.share_of(&to), copy);
             return shard
                 .store_draft(&to, (draft, expiry), None, now)
                 .map(|()| Some(false));
         }
         let (source, keys) = (self.shards.at(from.0.index()), (&from, &(target, to)));
-        // A copy of this would evict much of the cache.
+        let (share, shares) = (source.cache.share_of(&to), source.cache.shares());
+        let (used, limits) = (shares.usage().bytes_of(share), &shares[share]);
+        // A copy of this would evict much of the cache, or of its share.
         let is_huge = moves
             && (source
                 .budget
                 .as_ref()
                 .zip(source.cache.footprint(&from.1, now.time)))
             .is_some_and(|(budget, bytes)| {
-                bytes > budget.limit() / 8
-                    && bytes.cast_signed() > budget.available()
+                (bytes > budget.limit() / 8 && bytes.cast_signed() > budget.available()
+                    || bytes > limits.bytes_max / 8 && used + bytes > limits.bytes_max)
                     && !source.consumers.copy_sources.contains(&from.1)
             });
         let copied = match is_huge {

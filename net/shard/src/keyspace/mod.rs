@@ -13,22 +13,21 @@ mod range_scan;
 mod steps;
 mod walk;
 
-use fulmar_engine::{Attributes, Database, Expiry, Item, Key};
+pub use entry::{Entry, Value};
+use fulmar_engine::{Attributes, Database, Expiry, Item, Key, ShareSet};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
-
-use crate::{
-    Account, Charge, Claim, Content, KeyEvent, LEASED_BYTES_MIN, Now, PREFETCH_KEYS_MAX,
-    PrefetchBatch, Purpose, ShardSet, StagedChain, Writes,
-};
-
-pub use entry::{Entry, Value};
 pub use items::Head;
 pub use long_read::{ElementWriter, LongRead};
 pub use range_scan::RangeCursor;
 pub(crate) use steps::WORK_BYTES;
 pub use steps::{Builder, Target};
 pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
+
+use crate::{
+    Account, Charge, Claim, Content, KeyEvent, LEASED_BYTES_MIN, Now, PREFETCH_KEYS_MAX,
+    PrefetchBatch, Purpose, ShardSet, StagedChain, Writes,
+};
 
 /// The keys of the shards that are held, in their selected database and at one time.
 pub struct Keyspace<'s> {
@@ -199,23 +198,46 @@ impl<'s> Keyspace<'s> {
         self.shards.note_shortage();
     }
 
-    /// Makes sure that the writes that follow don't fail for lack of memory, if their arguments have these lengths.
+    /// Makes sure that the writes that follow don't fail for lack of memory, if they are to these shares and their arguments
+    /// have these lengths.
     ///
     /// # Errors
     /// They might.
     #[inline]
-    pub fn claim(&mut self, lengths: impl Iterator<Item = usize>) -> Result<Claim, CommandError> {
+    pub fn claim(
+        &mut self,
+        shares: ShareSet,
+        lengths: impl Iterator<Item = usize>,
+    ) -> Result<Claim, CommandError> {
         let Some(budget) = self
             .shards
             .budget()
-            .filter(|budget| budget.has_reserve())
+            .filter(|budget| budget.may_refuse(shares))
             .cloned()
         else {
             return Ok(Claim::default());
         };
         budget
-            .claim(Writes::Storing(budget.bytes_to_store(lengths)), self.shards)
+            .claim_in(
+                shares,
+                Writes::Storing(budget.bytes_to_store(lengths)),
+                self.shards,
+            )
             .ok_or(CommandError::OutOfMemory)
+    }
+
+    /// The same for a command with these arguments that writes to these keys.
+    ///
+    /// # Errors
+    /// As `claim`.
+    #[inline]
+    pub fn claim_for<'k>(
+        &mut self,
+        keys: impl IntoIterator<Item = &'k [u8]>,
+        args: &[&[u8]],
+    ) -> Result<Claim, CommandError> {
+        let shares = self.shards.shares_of(&mut keys.into_iter());
+        self.claim(shares, args.iter().map(|arg| arg.len()))
     }
 
     /// Gives another key the value and the deadline of `from`, which is deleted if there is an event for its leaving.
@@ -245,8 +267,26 @@ impl<'s> Keyspace<'s> {
         let expiry = expiry_of(&item);
         let attributes = Attributes::with_flags(item.attributes().client_flags);
         let kind = item.collection().map(|collection| collection.kind());
+        let share = shard.cache.shares().of_key(database, to);
+        let stays_in_share = left.is_some() && shard.cache.share_of(&key) == share;
+        let is_entering =
+            left.is_some() && !stays_in_share && !shard.consumers.copy_sources.contains(&key);
+        let entering_bytes = is_entering
+            .then(|| shard.cache.footprint(&key, self.now.time))
+            .flatten();
         if !replaces && self.entry_in(database, to).exists() {
             return Ok(Some(false));
+        }
+        // The rest of that share's reserve is for those who drain it.
+        if let Some(bytes) = entering_bytes
+            && let Some(budget) = self.shards.budget().cloned()
+            && !budget.admits(
+                Writes::Storing(bytes),
+                ShareSet::EMPTY.with(share),
+                self.shards,
+            )
+        {
+            return Err(CommandError::OutOfMemory);
         }
         let has_left = match kind {
             Some(kind) => {
@@ -257,23 +297,34 @@ impl<'s> Keyspace<'s> {
                 let _charge = source.reserve_copies(1)?;
                 let value = source.peek_string()?.expect("the key is live");
                 // A compressed value frees less than it takes again.
-                let writes = if value.saved_bytes() > 0 {
-                    Writes::Storing(value.len())
-                } else {
+                let frees_as_much = stays_in_share && value.saved_bytes() == 0;
+                let writes = if frees_as_much {
                     Writes::Moving(2 * value.len())
+                } else {
+                    Writes::Storing(value.len())
                 };
                 let value = value.to_vec();
                 let budget = self
                     .shards
                     .budget()
-                    .filter(|budget| left.is_some() && budget.has_reserve())
+                    .filter(|budget| left.is_some() && budget.needs_claims())
                     .cloned();
-                let _claim = budget.and_then(|budget| budget.claim(writes, self.shards));
-                (self.entry_in(database, to)).store_item(
+                let _claim = budget.and_then(|budget| {
+                    budget.claim_in(ShareSet::EMPTY.with(share), writes, self.shards)
+                });
+                let exceeded = self
+                    .shards
+                    .locate(to)
+                    .0
+                    .cache
+                    .exceed_maximums(frees_as_much);
+                let stored = self.entry_in(database, to).store_item(
                     Content::Bytes(&value),
                     (expiry, attributes),
                     None,
-                )?;
+                );
+                self.shards.locate(to).0.cache.exceed_maximums(exceeded);
+                stored?;
                 Some(false)
             }
         };

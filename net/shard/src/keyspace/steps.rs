@@ -244,11 +244,11 @@ impl<'s> Keyspace<'s> {
         event: Option<KeyEvent>,
         fill: impl FnOnce(&mut Builder<'_, 's>) -> Result,
     ) -> Result<usize> {
-        let (shard, _) = self.shards.locate(key);
+        let (shard, placed) = self.shards.locate(key);
         shard.collection_effect_bytes_max()?;
         let mut builder = Builder {
             shard: shard.index().index(),
-            draft: shard.cache.draft_begin(kind),
+            draft: shard.cache.draft_begin(shard.cache.share_of(&placed), kind),
             keys: self,
         };
         let (filled, draft) = (fill(&mut builder), builder.draft);

@@ -13,20 +13,20 @@ use fulmar_engine::limits::PAGE_BYTES;
 const STEP_BYTES_MAX: usize = 32 << 20;
 /// The most free but resident memory that one transfer takes: it is returned to the system in a single turn.
 const RETURNED_BYTES_MAX: usize = 4 << 20;
-/// A transfer of less than this fraction of an even share isn't worth it,
-const STEPS_PER_SHARE: usize = 64;
+/// A transfer of less than this fraction of an even part isn't worth it,
+const STEPS_PER_PART: usize = 64;
 /// but one of this size always is.
 const STEP_BYTES_MIN: usize = 1 << 20;
 /// How many of these smallest transfers a shard should have free.
 const FREE_STEPS: usize = 2;
 /// No shard's limit falls below what the longest value needs, with this much for the index and some items,
 const KEPT_BESIDE_VALUE_BYTES: usize = 1 << 20;
-/// or below this fraction of an even share, if that is less.
+/// or below this fraction of an even part, if that is less.
 const KEPT_DIVISOR: usize = 8;
 
 /// A shard's part of the memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Share {
+pub(crate) struct Allotment {
     /// Its limit,
     pub(crate) limit_bytes: usize,
     /// and how much higher it can be set.
@@ -49,8 +49,8 @@ pub(crate) struct Share {
     pub(crate) is_giving: bool,
 }
 
-impl Share {
-    /// The share of a shard's engine.
+impl Allotment {
+    /// The allotment of a shard's engine.
     pub(crate) fn of(cache: &Cache) -> Self {
         let stats = cache.stats();
         let bytes = |pages: u64| usize::try_from(pages * PAGE_BYTES as u64).unwrap_or(usize::MAX);
@@ -108,8 +108,8 @@ pub(crate) struct Balance {
     /// The free memory that each shard should have: twice what it has used since, plus some for a start. 0
     /// for a shard that was not used.
     wanted_bytes: Vec<usize>,
-    /// The shares at the last call.
-    seen: Vec<Share>,
+    /// The allotments at the last call.
+    seen: Vec<Allotment>,
 }
 
 impl Balance {
@@ -124,19 +124,23 @@ impl Balance {
     }
 
     /// Measures how much memory the shards have used since the last call. To be called at regular intervals.
-    pub(crate) fn observe(&mut self, shares: &[Share]) {
+    pub(crate) fn observe(&mut self, allotments: &[Allotment]) {
         // Before the first call, all memory for items was free.
-        let unseen = shares.iter().skip(self.left_bytes.len());
-        let for_items = |share: &Share| share.limit_bytes.saturating_sub(share.reserved_bytes);
+        let unseen = allotments.iter().skip(self.left_bytes.len());
+        let for_items = |allotment: &Allotment| {
+            allotment
+                .limit_bytes
+                .saturating_sub(allotment.reserved_bytes)
+        };
         self.left_bytes.extend(unseen.map(for_items));
-        self.wanted_bytes.resize(shares.len(), 0);
-        self.seen.resize(shares.len(), Share::default());
-        let free_bytes = FREE_STEPS * step_bytes_min(shares);
-        for (place, share) in shares.iter().enumerate() {
-            let seen = std::mem::replace(&mut self.seen[place], *share);
-            let used_bytes = share.used_bytes - seen.used_bytes;
-            let needed_bytes = match share.evicted == seen.evicted {
-                true => self.left_bytes[place].saturating_sub(share.free_bytes),
+        self.wanted_bytes.resize(allotments.len(), 0);
+        self.seen.resize(allotments.len(), Allotment::default());
+        let free_bytes = FREE_STEPS * step_bytes_min(allotments);
+        for (place, allotment) in allotments.iter().enumerate() {
+            let seen = std::mem::replace(&mut self.seen[place], *allotment);
+            let used_bytes = allotment.used_bytes - seen.used_bytes;
+            let needed_bytes = match allotment.evicted == seen.evicted {
+                true => self.left_bytes[place].saturating_sub(allotment.free_bytes),
                 // If items were evicted, the free memory says nothing about the need.
                 false => usize::try_from(used_bytes / 2).unwrap_or(usize::MAX),
             };
@@ -150,12 +154,12 @@ impl Balance {
     }
 
     /// The next transfer, if there should be one. O(shards).
-    pub(crate) fn next_transfer(&mut self, shares: &[Share]) -> Option<Transfer> {
+    pub(crate) fn next_transfer(&mut self, allotments: &[Allotment]) -> Option<Transfer> {
         self.left_bytes.clear();
         self.left_bytes
-            .extend(shares.iter().map(|share| share.free_bytes));
-        self.wanted_bytes.resize(shares.len(), 0);
-        let (transfer, is_free) = self.snapshot(shares).next_transfer()?;
+            .extend(allotments.iter().map(|allotment| allotment.free_bytes));
+        self.wanted_bytes.resize(allotments.len(), 0);
+        let (transfer, is_free) = self.snapshot(allotments).next_transfer()?;
         // So that a transfer doesn't count as memory that was used or freed.
         if is_free {
             self.left_bytes[transfer.from] -= transfer.bytes;
@@ -164,20 +168,20 @@ impl Balance {
         Some(transfer)
     }
 
-    fn snapshot<'a>(&'a self, shares: &'a [Share]) -> Snapshot<'a> {
+    fn snapshot<'a>(&'a self, allotments: &'a [Allotment]) -> Snapshot<'a> {
         Snapshot {
-            shares,
+            allotments,
             wanted_bytes: &self.wanted_bytes,
             kept_bytes: self.kept_bytes,
-            even_bytes: even_bytes(shares),
-            step_bytes: step_bytes_min(shares),
+            even_bytes: even_bytes(allotments),
+            step_bytes: step_bytes_min(allotments),
         }
     }
 }
 
-/// The shares and wishes of all shards at one moment.
+/// The allotments and wishes of all shards at one moment.
 struct Snapshot<'a> {
-    shares: &'a [Share],
+    allotments: &'a [Allotment],
     wanted_bytes: &'a [usize],
     kept_bytes: usize,
     even_bytes: usize,
@@ -199,7 +203,7 @@ impl Snapshot<'_> {
     /// Takes free memory from the shard that needs it least.
     fn of_free(&self, to: usize) -> Option<Transfer> {
         // A shard with free memory but young items got that memory for its next items.
-        let idle_when_full = |place: usize| self.shares[place].idle_bytes_when_full();
+        let idle_when_full = |place: usize| self.allotments[place].idle_bytes_when_full();
         let is_older = |place: &usize| idle_when_full(*place) > idle_when_full(to);
         let spare = |place: &usize| self.spare(*place);
         let from = self.places().filter(is_older).max_by_key(spare)?;
@@ -209,7 +213,7 @@ impl Snapshot<'_> {
         // Half of the free memory, if that is more: a shard that fills fast needs more soon.
         let bytes = self.lacking(to).max(self.spare(from) / 2);
         let bytes = bytes.min(self.spare_at_once(from));
-        let bytes = bytes.min(self.shares[to].growth_bytes);
+        let bytes = bytes.min(self.allotments[to].growth_bytes);
         Some(Transfer { from, to, bytes })
     }
 
@@ -225,18 +229,18 @@ impl Snapshot<'_> {
             return None;
         }
         // Only a quarter of what would make the ages equal, since they are estimates.
-        let bytes = levelling_bytes(&self.shares[from], &self.shares[to]) / 4;
+        let bytes = levelling_bytes(&self.allotments[from], &self.allotments[to]) / 4;
         let bytes = bytes.clamp(self.step_bytes, STEP_BYTES_MAX);
         let bytes = bytes.min(self.lacking(to)).min(self.evictable(from));
         Some(Transfer { from, to, bytes })
     }
 
     fn places(&self) -> std::ops::Range<usize> {
-        0..self.shares.len()
+        0..self.allotments.len()
     }
 
     fn idle(&self, place: usize) -> u64 {
-        self.shares[place].idle_bytes
+        self.allotments[place].idle_bytes
     }
 
     /// The shard whose oldest items are the oldest, among those that may lose memory. While that one is still
@@ -245,7 +249,7 @@ impl Snapshot<'_> {
         let has_more = |place: &usize| self.evictable(*place) > self.step_bytes;
         let places = self.places().filter(has_more);
         let idle_bytes_max = places.clone().map(|place| self.idle(place)).max()?;
-        let can_give = |place: &usize| !self.shares[*place].is_giving;
+        let can_give = |place: &usize| !self.allotments[*place].is_giving;
         let oldest = places
             .filter(can_give)
             .max_by_key(|&place| self.idle(place))?;
@@ -254,23 +258,23 @@ impl Snapshot<'_> {
 
     /// How much it can lose by evicting items.
     fn evictable(&self, place: usize) -> usize {
-        { self.above_kept(place) }.min(self.shares[place].items_bytes)
+        { self.above_kept(place) }.min(self.allotments[place].items_bytes)
     }
 
     fn above_kept(&self, place: usize) -> usize {
         let kept_bytes = self.kept_bytes.min(self.even_bytes / KEPT_DIVISOR);
-        let kept_bytes = kept_bytes.saturating_add(self.shares[place].reserved_bytes);
-        { self.shares[place].limit_bytes }.saturating_sub(kept_bytes.min(self.even_bytes))
+        let kept_bytes = kept_bytes.saturating_add(self.allotments[place].reserved_bytes);
+        { self.allotments[place].limit_bytes }.saturating_sub(kept_bytes.min(self.even_bytes))
     }
 
     fn lacking(&self, place: usize) -> usize {
-        let bytes = self.wanted_bytes[place].saturating_sub(self.shares[place].free_bytes);
-        bytes.min(self.shares[place].growth_bytes)
+        let bytes = self.wanted_bytes[place].saturating_sub(self.allotments[place].free_bytes);
+        bytes.min(self.allotments[place].growth_bytes)
     }
 
     /// The free memory that it can lose now.
     fn spare(&self, place: usize) -> usize {
-        match self.shares[place].is_giving {
+        match self.allotments[place].is_giving {
             true => 0,
             false => self.unwanted(place),
         }
@@ -278,30 +282,34 @@ impl Snapshot<'_> {
 
     /// Its free memory beyond what it should have.
     fn unwanted(&self, place: usize) -> usize {
-        let bytes = { self.shares[place].free_bytes }.saturating_sub(self.wanted_bytes[place]);
+        let bytes = { self.allotments[place].free_bytes }.saturating_sub(self.wanted_bytes[place]);
         bytes.min(self.above_kept(place))
     }
 
     fn spare_at_once(&self, place: usize) -> usize {
-        { self.spare(place) }.min(self.shares[place].untouched_bytes + RETURNED_BYTES_MAX)
+        { self.spare(place) }.min(self.allotments[place].untouched_bytes + RETURNED_BYTES_MAX)
     }
 }
 
 /// The limit of each shard if all had the same.
-fn even_bytes(shares: &[Share]) -> usize {
-    let limit_bytes: usize = shares.iter().map(|share| share.limit_bytes).sum();
-    limit_bytes / shares.len().max(1)
+fn even_bytes(allotments: &[Allotment]) -> usize {
+    let limit_bytes: usize = allotments
+        .iter()
+        .map(|allotment| allotment.limit_bytes)
+        .sum();
+    limit_bytes / allotments.len().max(1)
 }
 
 /// The smallest transfer.
-fn step_bytes_min(shares: &[Share]) -> usize {
-    (even_bytes(shares) / STEPS_PER_SHARE).clamp(1, STEP_BYTES_MIN)
+fn step_bytes_min(allotments: &[Allotment]) -> usize {
+    (even_bytes(allotments) / STEPS_PER_PART).clamp(1, STEP_BYTES_MIN)
 }
 
 /// How much must be transferred until the oldest items of both shards have the same age, if items are spread
 /// evenly over all ages.
-fn levelling_bytes(from: &Share, to: &Share) -> usize {
-    let per_byte = |share: &Share| share.idle_bytes as f64 / share.items_bytes.max(1) as f64;
+fn levelling_bytes(from: &Allotment, to: &Allotment) -> usize {
+    let per_byte =
+        |allotment: &Allotment| allotment.idle_bytes as f64 / allotment.items_bytes.max(1) as f64;
     let bytes = (from.idle_bytes - to.idle_bytes) as f64 / (per_byte(from) + per_byte(to));
     #[expect(
         clippy::cast_possible_truncation,
@@ -314,13 +322,13 @@ fn levelling_bytes(from: &Share, to: &Share) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{Balance, Share, Transfer};
+    use super::{Allotment, Balance, Transfer};
 
     const MIB: usize = 1 << 20;
 
     /// Shards that are written to at these speeds, in bytes a millisecond.
     struct Node {
-        shares: Vec<Share>,
+        allotments: Vec<Allotment>,
         speeds: Vec<usize>,
         balance: Balance,
     }
@@ -328,15 +336,15 @@ mod tests {
     impl Node {
         fn new(limit_bytes: usize, speeds: &[usize]) -> Self {
             let even_bytes = limit_bytes / speeds.len();
-            let share = Share {
+            let allotment = Allotment {
                 limit_bytes: even_bytes,
                 growth_bytes: limit_bytes,
                 free_bytes: even_bytes,
                 untouched_bytes: even_bytes,
-                ..Share::default()
+                ..Allotment::default()
             };
             Self {
-                shares: vec![share; speeds.len()],
+                allotments: vec![allotment; speeds.len()],
                 speeds: speeds.to_vec(),
                 balance: Balance::new(MIB),
             }
@@ -344,34 +352,35 @@ mod tests {
 
         /// Writes for 100 ms, and makes the transfers that are due.
         fn tick(&mut self) -> Option<Transfer> {
-            for (share, &speed) in self.shares.iter_mut().zip(&self.speeds) {
-                share.used_bytes += speed as u64 * 100;
-                share.items_bytes = (share.items_bytes + speed * 100).min(share.limit_bytes);
-                share.idle_bytes = match speed {
-                    0 => share.idle_bytes + 100,
-                    _ => (share.items_bytes / speed) as u64,
+            for (allotment, &speed) in self.allotments.iter_mut().zip(&self.speeds) {
+                allotment.used_bytes += speed as u64 * 100;
+                allotment.items_bytes =
+                    (allotment.items_bytes + speed * 100).min(allotment.limit_bytes);
+                allotment.idle_bytes = match speed {
+                    0 => allotment.idle_bytes + 100,
+                    _ => (allotment.items_bytes / speed) as u64,
                 };
             }
             let mut last = None;
             self.fit();
-            self.balance.observe(&self.shares);
-            for _ in 0..self.shares.len() {
+            self.balance.observe(&self.allotments);
+            for _ in 0..self.allotments.len() {
                 self.fit();
-                let Some(transfer) = self.balance.next_transfer(&self.shares) else {
+                let Some(transfer) = self.balance.next_transfer(&self.allotments) else {
                     break;
                 };
-                self.shares[transfer.from].limit_bytes -= transfer.bytes;
-                self.shares[transfer.to].limit_bytes += transfer.bytes;
+                self.allotments[transfer.from].limit_bytes -= transfer.bytes;
+                self.allotments[transfer.to].limit_bytes += transfer.bytes;
                 last = Some(transfer);
             }
             last
         }
 
         fn fit(&mut self) {
-            for share in &mut self.shares {
-                share.items_bytes = share.items_bytes.min(share.limit_bytes);
-                share.free_bytes = share.limit_bytes - share.items_bytes;
-                share.untouched_bytes = share.free_bytes;
+            for allotment in &mut self.allotments {
+                allotment.items_bytes = allotment.items_bytes.min(allotment.limit_bytes);
+                allotment.free_bytes = allotment.limit_bytes - allotment.items_bytes;
+                allotment.untouched_bytes = allotment.free_bytes;
             }
         }
 
@@ -386,11 +395,23 @@ mod tests {
     fn one_busy_shard_gets_nearly_all() {
         let mut node = Node::new(256 * MIB, &[0, 0, 0, 50_000, 0, 0, 0, 0]);
         node.run(100);
-        assert!(node.shares[3].items_bytes > 215 * MIB, "{:?}", node.shares);
+        assert!(
+            node.allotments[3].items_bytes > 215 * MIB,
+            "{:?}",
+            node.allotments
+        );
         node.speeds = vec![0, 50_000, 0, 0, 0, 0, 0, 0];
         node.run(600);
-        assert!(node.shares[1].items_bytes > 215 * MIB, "{:?}", node.shares);
-        let least = node.shares.iter().map(|share| share.limit_bytes).min();
+        assert!(
+            node.allotments[1].items_bytes > 215 * MIB,
+            "{:?}",
+            node.allotments
+        );
+        let least = node
+            .allotments
+            .iter()
+            .map(|allotment| allotment.limit_bytes)
+            .min();
         assert!(least > Some(2 * MIB), "the longest value fits everywhere");
     }
 
@@ -398,17 +419,21 @@ mod tests {
     fn items_become_as_old_everywhere_and_then_nothing_moves() {
         let mut node = Node::new(1024 * MIB, &[1_000, 3_000, 10_000, 90_000]);
         node.run(5_000);
-        let ages = node.shares.iter().map(|share| share.idle_bytes);
+        let ages = node.allotments.iter().map(|allotment| allotment.idle_bytes);
         let (least, most) = (ages.clone().min().unwrap(), ages.max().unwrap());
-        assert!(most * 4 <= least * 5 + 4, "{:?}", node.shares);
+        assert!(most * 4 <= least * 5 + 4, "{:?}", node.allotments);
         assert_eq!(node.tick(), None);
-        let limit_bytes: usize = node.shares.iter().map(|share| share.limit_bytes).sum();
+        let limit_bytes: usize = node
+            .allotments
+            .iter()
+            .map(|allotment| allotment.limit_bytes)
+            .sum();
         assert_eq!(limit_bytes, 1024 * MIB, "nothing is lost");
     }
 
     #[test]
     fn free_room_stays_where_items_are_younger() {
-        let shard = |items_bytes, idle_bytes, used_bytes| Share {
+        let shard = |items_bytes, idle_bytes, used_bytes| Allotment {
             limit_bytes: 32 * MIB,
             growth_bytes: 32 * MIB,
             items_bytes,
@@ -416,26 +441,30 @@ mod tests {
             idle_bytes,
             used_bytes,
             evicted: used_bytes,
-            ..Share::default()
+            ..Allotment::default()
         };
         for (idle_bytes, is_taken) in [(10, false), (1_000, true)] {
             let mut balance = Balance::new(MIB);
-            let shares = [
+            let allotments = [
                 shard(28 * MIB, idle_bytes, 0),
                 shard(32 * MIB, 100, MIB as u64),
             ];
-            balance.observe(&shares);
-            assert_eq!(balance.next_transfer(&shares).is_some(), is_taken);
+            balance.observe(&allotments);
+            assert_eq!(balance.next_transfer(&allotments).is_some(), is_taken);
         }
     }
 
     #[test]
     fn nothing_moves_where_there_is_nothing() {
-        for shares in [&[][..], &[Share::default()], &[Share::default(); 2]] {
+        for allotments in [&[][..], &[Allotment::default()], &[Allotment::default(); 2]] {
             let mut balance = Balance::new(MIB);
-            assert_eq!(balance.next_transfer(shares), None, "before any snapshot");
-            balance.observe(shares);
-            assert_eq!(balance.next_transfer(shares), None);
+            assert_eq!(
+                balance.next_transfer(allotments),
+                None,
+                "before any snapshot"
+            );
+            balance.observe(allotments);
+            assert_eq!(balance.next_transfer(allotments), None);
         }
     }
 }

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use fulmar_engine::Cache;
 use fulmar_engine::limits::PAGE_BYTES;
 
-use super::balance::{Balance, Share, Transfer};
+use super::balance::{Allotment, Balance, Transfer};
+use super::share_balance::ShareBalance;
 use crate::memory::{Budget, has_unused, limit_of};
 
 /// The most transfers at a time, so that a shard that fills fast gets memory from several others.
@@ -18,9 +19,12 @@ const TRANSFERS_MAX: usize = 8;
 #[derive(Debug)]
 pub struct Balancer {
     balance: Balance,
+    shares: ShareBalance,
+    /// What each shard has beside the shares.
+    common_bytes: Vec<usize>,
     budget: Arc<Budget>,
-    /// The shares when each shard was last available.
-    shares: Vec<Share>,
+    /// The allotments when each shard was last available.
+    allotments: Vec<Allotment>,
     /// The shards that were in use at the last tick. Nothing is decided before all have reported: by an older
     /// report a shard could lose the same memory twice.
     unavailable: Vec<usize>,
@@ -33,7 +37,9 @@ impl Balancer {
     pub fn new(budget: Arc<Budget>, value_bytes_max: usize) -> Self {
         Self {
             balance: Balance::new(value_bytes_max),
-            shares: vec![Share::default(); budget.shards_count()],
+            shares: ShareBalance::new(budget.shards_count()),
+            common_bytes: vec![0; budget.shards_count()],
+            allotments: vec![Allotment::default(); budget.shards_count()],
             budget,
             unavailable: Vec::new(),
             pending: Vec::new(),
@@ -45,8 +51,13 @@ impl Balancer {
     pub fn tick(&mut self) -> bool {
         self.budget.settle_loan();
         self.finish_transfers();
-        self.unavailable = (0..self.shares.len()).collect();
+        self.unavailable = (0..self.allotments.len()).collect();
         self.resume()
+    }
+
+    /// The memory that no share can have, without the buffers.
+    pub fn common_bytes(&self) -> usize {
+        self.common_bytes.iter().sum::<usize>() + self.budget.reserve_bytes()
     }
 
     /// Continues with engines that were in use; true if some still are.
@@ -54,8 +65,8 @@ impl Balancer {
         if self.unavailable.is_empty() {
             self.finish_transfers();
         } else {
-            self.update_shares();
-            if self.unavailable.is_empty() && self.shares.len() > 1 {
+            self.update_allotments();
+            if self.unavailable.is_empty() && self.allotments.len() > 1 {
                 self.decide();
             }
         }
@@ -83,63 +94,69 @@ impl Balancer {
         is_returned || is_given_up == Some(true) && self.budget.with(to, &mut (), raise).is_some()
     }
 
-    /// Updates the shares, and tells each engine how much was used in all together, by which the age of items
+    /// Updates the allotments, and tells each engine how much was used in all together, by which the age of items
     /// is measured.
-    fn update_shares(&mut self) {
-        let in_all = self.shares.iter().map(|share| share.used_bytes).sum();
-        let even_bytes = self.budget.limit() / self.shares.len();
+    fn update_allotments(&mut self) {
+        let in_all = self
+            .allotments
+            .iter()
+            .map(|allotment| allotment.used_bytes)
+            .sum();
+        let even_bytes = self.budget.limit() / self.allotments.len();
         self.unavailable.retain(|&place| {
-            let share = self.budget.with(place, &mut (), |cache| {
+            let allotment = self.budget.with_shares(place, &mut (), |cache| {
                 cache.size_ghost_for(
                     limit_of(cache).clamp(even_bytes, self.budget.limit().max(even_bytes)),
                 );
                 cache.observe_used_in_all(in_all);
                 self.budget.observe(place, cache);
-                if has_unused(cache) && self.shares.len() > 1 {
+                self.shares.visit(place, cache);
+                self.common_bytes[place] = cache.common_bytes();
+                if has_unused(cache) && self.allotments.len() > 1 {
                     self.budget.note_unused();
                 }
-                Share::of(cache)
+                Allotment::of(cache)
             });
-            self.shares[place] = share.unwrap_or(self.shares[place]);
-            share.is_none()
+            self.allotments[place] = allotment.unwrap_or(self.allotments[place]);
+            allotment.is_none()
         });
     }
 
     fn decide(&mut self) {
-        let mut shares = self.expected();
-        self.balance.observe(&shares);
+        let mut allotments = self.expected();
+        self.balance.observe(&allotments);
         // While memory is free the shards take it themselves.
-        let is_used_up = self.budget.available() < (shares.len() * PAGE_BYTES).cast_signed();
+        let is_used_up = self.budget.available() < (allotments.len() * PAGE_BYTES).cast_signed();
         for _ in (self.pending.len()..TRANSFERS_MAX).filter(|_| is_used_up) {
-            let Some(transfer) = self.balance.next_transfer(&shares) else {
+            let Some(transfer) = self.balance.next_transfer(&allotments) else {
                 break;
             };
             let Transfer { from, to, bytes } = transfer;
             // It may have given up memory since its report.
             let lower = |cache: &mut Cache| {
                 let limit = limit_of(cache);
-                (limit >= shares[from].limit_bytes)
+                (limit >= allotments[from].limit_bytes)
                     .then(|| cache.set_memory_bytes_max(limit - bytes))
             };
             if self.budget.with(from, &mut (), lower).flatten().is_some() {
                 if !self.hand_over(transfer) {
                     self.pending.push(transfer);
                 }
-                shares[from].free_bytes = shares[from].free_bytes.saturating_sub(bytes);
-                shares[to].gain(bytes);
+                allotments[from].free_bytes = allotments[from].free_bytes.saturating_sub(bytes);
+                allotments[to].gain(bytes);
             }
             // Only one transfer per tick, even if this one failed.
-            shares[from].is_giving = true;
+            allotments[from].is_giving = true;
         }
     }
 
-    /// The shares as they will be after all transfers that have begun.
-    fn expected(&self) -> Vec<Share> {
-        let mut shares = self.shares.clone();
+    /// The allotments as they will be after all transfers that have begun.
+    fn expected(&self) -> Vec<Allotment> {
+        let mut allotments = self.allotments.clone();
         for pending in &self.pending {
-            shares[pending.from].is_giving = true;
-            shares[pending.to].gain(pending.bytes);
+            allotments[pending.from].is_giving = true;
+            allotments[pending.to].gain(pending.bytes);
         }
-        shares
+        allotments
     }
 }

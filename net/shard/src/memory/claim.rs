@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use fulmar_engine::ShareSet;
 use fulmar_engine::limits::PAGE_BYTES;
 
-use super::{Budget, Held};
+use super::{Budget, Held, Writes};
 
 /// What a stored argument takes beside its bytes and their rounding: half of an item's header and index entry.
 const ARGUMENT_OVERHEAD_BYTES: usize = 32;
@@ -24,6 +25,8 @@ struct Claimed {
     /// These bytes are beyond the limit.
     is_overdrawn: bool,
     places: Vec<usize>,
+    /// The bytes count towards each of these.
+    shares: ShareSet,
 }
 
 impl Budget {
@@ -46,30 +49,34 @@ impl Budget {
     pub(super) fn overdraw(self: &Arc<Self>, bytes: usize, held: &mut dyn Held) -> Claim {
         let owed = self.free.load(Relaxed).min(0).unsigned_abs();
         let bytes = if bytes > 0 { bytes + owed } else { 0 };
-        let claim = self.new_claim(bytes, true, self.places_of(held));
+        let claim = self.new_claim(bytes, ShareSet::EMPTY, true, self.places_of(held));
         self.free.fetch_add(bytes.cast_signed(), Relaxed);
         claim
     }
 
-    /// `used_max` is how much of the reserve others may have used.
-    pub(super) fn claim_down_to(
+    /// A claim for writes that can be refused.
+    pub(super) fn try_claim(
         self: &Arc<Self>,
-        bytes: usize,
-        used_max: usize,
+        shares: ShareSet,
+        writes: Writes,
         held: &mut dyn Held,
     ) -> Option<Claim> {
-        if !self.has_reserve() {
-            return Some(Claim(None));
+        let (bytes, quarters) = writes.needs()?;
+        let claim = self.new_claim(bytes, shares, false, self.places_of(held));
+        if !self.make_room_in(shares, writes, 0, held) {
+            return None;
         }
-        let places = self.places_of(held);
-        // It is a part of a transaction or a script.
-        let is_claimed = |&place: &usize| self.claims[place].load(Relaxed) > 0;
-        if !places.is_empty() && places.iter().all(is_claimed) {
-            return Some(Claim(None));
-        }
-        let claim = self.new_claim(bytes, false, places);
+        let used_max = self.reserve_bytes() / 4 * quarters;
         let least = -(used_max + self.passing_bytes()).cast_signed();
         self.make_room(least, usize::MAX, held).ok().map(|()| claim)
+    }
+
+    /// Whether the held shards have a claim already.
+    pub(super) fn is_claimed(&self, held: &mut dyn Held) -> bool {
+        let mut places = (0..self.shards_count())
+            .filter(|&place| held.engine(place).is_some())
+            .peekable();
+        places.peek().is_some() && places.all(|place| self.claims[place].load(Relaxed) > 0)
     }
 
     fn places_of(&self, held: &mut dyn Held) -> Vec<usize> {
@@ -78,7 +85,14 @@ impl Budget {
             .collect()
     }
 
-    fn new_claim(self: &Arc<Self>, bytes: usize, is_overdrawn: bool, places: Vec<usize>) -> Claim {
+    fn new_claim(
+        self: &Arc<Self>,
+        bytes: usize,
+        shares: ShareSet,
+        is_overdrawn: bool,
+        places: Vec<usize>,
+    ) -> Claim {
+        self.division.add_claimed(shares, bytes.cast_signed());
         self.claimed.fetch_add(bytes, Relaxed);
         for &place in &places {
             self.claims[place].fetch_add(1, Relaxed);
@@ -89,6 +103,7 @@ impl Budget {
             bytes,
             is_overdrawn,
             places,
+            shares,
         }))
     }
 }
@@ -110,12 +125,14 @@ impl Drop for Claim {
             bytes,
             is_overdrawn,
             places,
+            shares,
         }) = &self.0
         {
             if *is_overdrawn {
                 budget.free.fetch_sub(bytes.cast_signed(), Relaxed);
             }
             budget.claimed.fetch_sub(*bytes, Relaxed);
+            budget.division.add_claimed(*shares, -bytes.cast_signed());
             for &place in places {
                 budget.claims[place].fetch_sub(1, Relaxed);
             }

@@ -7,7 +7,7 @@
 //! ```
 //! A shard takes free memory before it evicts, and a long buffer is [reserved](Charge::reserve) before it is allocated.
 //! If nothing is free, whoever needs memory makes room: the shard with the oldest items gives up pages. There is a reserve
-//! only where some items can't be evicted. `policy.rs` has the rules.
+//! only where a policy or a share's minimum keeps items. `policy.rs` has the rules.
 
 mod balance;
 mod balancer;
@@ -15,6 +15,8 @@ mod charge;
 mod claim;
 mod policy;
 mod room;
+mod share_balance;
+mod shares;
 #[cfg(test)]
 mod tests;
 mod transit;
@@ -28,9 +30,12 @@ use fulmar_engine::Eviction;
 pub use self::balancer::Balancer;
 pub use self::charge::{Account, Buffer, Charge};
 pub use self::claim::Claim;
-pub use self::policy::{Denial, Input, OVERDRAFT_BYTES_MAX, Purpose, UNASKED_BYTES_MAX, Writes};
+pub use self::policy::{
+    Denial, Input, OVERDRAFT_BYTES_MAX, Purpose, UNASKED_BYTES_MAX, Writes, share_reserve_bytes,
+};
 pub use self::room::{Engines, Held, Shortage};
 pub(crate) use self::room::{has_unused, limit_of};
+use self::shares::Division;
 pub use self::transit::Transit;
 use self::transit::Turn;
 
@@ -49,8 +54,13 @@ pub struct Budget {
     /// What long replies have borrowed, and whether one has done so since the last tick.
     loan: AtomicUsize,
     is_loan_new: AtomicBool,
-    /// The policy keeps some items.
-    has_reserve: AtomicBool,
+    /// The node's policy keeps some items.
+    keeps_items: AtomicBool,
+    /// That or a share's does.
+    needs_claims: AtomicBool,
+    division: Division,
+    /// The address of the shares that each shard has.
+    given_shares: Box<[AtomicUsize]>,
     /// A shard may have much more than it uses.
     has_unused: AtomicBool,
     /// What each shard could give back at the last tick.
@@ -66,7 +76,7 @@ pub struct Budget {
 impl Budget {
     /// A budget of which the shards have nothing yet.
     pub fn new(limit: usize, shards_count: usize, eviction: Eviction) -> Arc<Self> {
-        let budget = Self {
+        Arc::new(Self {
             limit: AtomicUsize::new(limit),
             free: AtomicIsize::new(limit.cast_signed()),
             accounts: Default::default(),
@@ -75,16 +85,17 @@ impl Budget {
             in_transit: AtomicUsize::new(0),
             loan: AtomicUsize::new(0),
             is_loan_new: AtomicBool::new(false),
-            has_reserve: AtomicBool::new(false),
+            keeps_items: AtomicBool::new(!eviction.may_lose(false)),
+            needs_claims: AtomicBool::new(!eviction.may_lose(false)),
+            division: Division::new(),
+            given_shares: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             has_unused: AtomicBool::new(false),
             claimed: AtomicUsize::new(0),
             unused: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             evictable: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             claims: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             engines: OnceLock::new(),
-        };
-        budget.set_eviction(eviction);
-        Arc::new(budget)
+        })
     }
 
     /// The number of shards.
@@ -104,15 +115,20 @@ impl Budget {
             .fetch_add(bytes.cast_signed() - before.cast_signed(), Relaxed);
     }
 
-    /// Keeps a reserve if the policy needs one.
-    pub fn set_eviction(&self, eviction: Eviction) {
-        self.has_reserve.store(!eviction.may_lose(false), Relaxed);
+    /// Whether the node's own policy keeps some items.
+    #[inline]
+    pub fn keeps_items(&self) -> bool {
+        self.keeps_items.load(Relaxed)
+    }
+
+    fn has_reserve(&self) -> bool {
+        self.needs_claims() || self.division.has_minimums.load(Relaxed)
     }
 
     /// Whether writes can fail for lack of memory, so that those that belong together need a claim.
     #[inline]
-    pub fn has_reserve(&self) -> bool {
-        self.has_reserve.load(Relaxed)
+    pub fn needs_claims(&self) -> bool {
+        self.needs_claims.load(Relaxed)
     }
 
     /// The memory of one account's buffers.

@@ -1,9 +1,10 @@
-//! Who gets memory, who waits for it, and who is refused. All shares of the limit and all waiting times stand here.
+//! Who gets memory, who waits for it, and who is refused. All fractions of the limit and all waiting times stand here.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
-use fulmar_engine::Time;
+use fulmar_engine::{Cache, ShareId, ShareSet, Time};
 
 use super::room::PAGES_PER_STEP;
 use super::{Budget, Charge, Claim, Held, Shortage, Transit};
@@ -22,8 +23,10 @@ const REPLY_DIVISOR: usize = 32;
 /// The reserve is this fraction of the limit, within these bounds.
 const RESERVE_DIVISOR: usize = 32;
 const RESERVE_BYTES: (usize, usize) = (2 << 20, 64 << 20);
+/// That of a share is this fraction of its maximum, within the same bounds.
+const SHARE_RESERVE_DIVISOR: usize = 16;
 /// With less free memory, a connection's next commands may use it up.
-const FULL_BYTES: isize = 2 << 20;
+pub(super) const FULL_BYTES: isize = 2 << 20;
 /// A connection may have this much in transit without asking.
 pub const UNASKED_BYTES_MAX: usize = 64 << 10;
 /// A value of this length displaces the oldest items of the node, not those of its shard, in steps of a quarter of it.
@@ -86,6 +89,26 @@ pub enum Writes {
     Draining,
     /// They move a value, whose old place is freed at once. They get this many bytes beyond the limit, and are never refused.
     Moving(usize),
+}
+
+impl Writes {
+    /// What they store, and how many quarters of the reserve may be in use then; `None` if they are never refused.
+    pub(super) fn needs(self) -> Option<(usize, usize)> {
+        match self {
+            Self::Storing(bytes) => Some((bytes, 2)),
+            Self::Freeing(bytes) => Some((bytes, 3)),
+            Self::Draining | Self::Moving(_) => None,
+        }
+    }
+}
+
+/// The reserve of a share with this maximum, in a node with this limit.
+pub fn share_reserve_bytes(bytes_max: usize, limit: usize) -> usize {
+    bounded_reserve(bytes_max / SHARE_RESERVE_DIVISOR, limit)
+}
+
+fn bounded_reserve(bytes: usize, limit: usize) -> usize {
+    bytes.clamp(RESERVE_BYTES.0, RESERVE_BYTES.1).min(limit / 8)
 }
 
 /// Why a connection does not get memory now.
@@ -316,7 +339,7 @@ impl Budget {
         self.collect_unused(held);
         if (WIDE_VALUE_BYTES..self.limit()).contains(&len)
             && self.shards_count() > 1
-            && !self.has_reserve()
+            && !self.keeps_items()
         {
             // Without success the shard makes room itself.
             let _ = self.make_room(WIDE_VALUE_BYTES.cast_signed() / 4, usize::MAX, held);
@@ -324,8 +347,8 @@ impl Budget {
     }
 
     /// Whether such a value fits once other clients' leases and values have gone.
-    pub fn may_fit_later(&self, len: usize) -> bool {
-        !self.has_reserve() && len < self.limit() / 8 * 7
+    pub fn may_fit_later(&self, len: usize, cache: &Cache, share: ShareId) -> bool {
+        cache.policy_of(share).may_lose(false) && len < self.value_bytes_max(cache, share) / 8 * 7
     }
 
     /// Whether a part of such a value goes on waiting.
@@ -375,34 +398,53 @@ impl Budget {
 
     /// Lets the held shards use the reserve; `None` if memory might still run out between the writes.
     pub fn claim(self: &Arc<Self>, writes: Writes, held: &mut dyn Held) -> Option<Claim> {
+        self.claim_in(ShareSet::EMPTY, writes, held)
+    }
+
+    /// The same for writes that must also fit these shares.
+    pub fn claim_in(
+        self: &Arc<Self>,
+        shares: ShareSet,
+        writes: Writes,
+        held: &mut dyn Held,
+    ) -> Option<Claim> {
         match writes {
-            Writes::Storing(bytes) => self.claim_down_to(bytes, self.reserve_bytes() / 2, held),
-            Writes::Freeing(bytes) => self.claim_down_to(bytes, self.reserve_bytes() / 4 * 3, held),
-            Writes::Draining => Some(self.overdraw(0, held)),
             Writes::Moving(bytes) => Some(self.overdraw(bytes, held)),
+            Writes::Draining => Some(self.overdraw(0, held)),
+            // The second is so within a transaction or a script.
+            _ if !self.needs_claims() || self.is_claimed(held) => Some(Claim::default()),
+            _ => self.try_claim(shares, writes, held),
         }
     }
 
-    /// Whether the next writes may find no memory, since little is free and some items can't be evicted.
+    /// Whether the next writes may find no memory, since little is free in the node or in a share, and some items can't be evicted.
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.has_reserve() && self.available() < FULL_BYTES
+        self.needs_claims() && (self.is_node_full() || self.division.has_full_share())
+    }
+
+    /// The same, whatever the shares have.
+    #[inline]
+    pub fn is_node_full(&self) -> bool {
+        self.keeps_items() && self.available() < FULL_BYTES
     }
 
     /// Whether so much of the reserve is in use that nothing new may be stored, not even in gaps of the pages that came
     /// from it. Otherwise producers would keep these pages, until consumers can't work.
-    pub fn is_reserve_low(&self, held: &mut dyn Held) -> bool {
+    pub fn is_reserve_low(&self, shares: ShareSet, held: &mut dyn Held) -> bool {
         let least = -(self.reserve_bytes() / 2 + self.passing_bytes() + self.claimed.load(Relaxed))
             .cast_signed();
-        self.make_room(least, PAGES_PER_STEP, held) == Err(Shortage::Full)
+        self.may_refuse(shares)
+            && self.make_room(least, PAGES_PER_STEP, held) == Err(Shortage::Full)
+            || !self.is_claimed(held) && !self.admits(Writes::Storing(0), shares, held)
     }
 
     pub(super) fn reserve_bytes(&self) -> usize {
-        if !self.has_reserve.load(Relaxed) {
-            return 0;
+        if self.has_reserve() {
+            bounded_reserve(self.limit() / RESERVE_DIVISOR, self.limit())
+        } else {
+            0
         }
-        let (limit, (least, most)) = (self.limit(), RESERVE_BYTES);
-        (limit / RESERVE_DIVISOR).clamp(least, most).min(limit / 8)
     }
 
     /// The buffers that must not decide whether a write fails, since they come and go.

@@ -219,12 +219,20 @@ impl Supply for ShardSupply {
             return budget.take(bytes_max, floor);
         }
         let buffers = budget.passing_bytes().cast_signed();
-        let has_claim = budget.claims[self.place].load(Relaxed) > 0;
-        let _ = budget.make_room(PAGE_BYTES.cast_signed() - buffers, usize::MAX, &mut ());
-        budget.take(
-            PAGE_BYTES.min(bytes_max),
-            if has_claim { 0 } else { floor } - buffers,
-        )
+        let made = budget.make_room(PAGE_BYTES.cast_signed() - buffers, usize::MAX, &mut ());
+        if made == Err(Shortage::Busy) && need != Need::LastResort {
+            budget.division.is_unsettled.store(true, Relaxed);
+        }
+        let floor = match need {
+            _ if need == Need::Minimum || self.has_claim() => 0,
+            Need::Loan => floor - (budget.reserve_bytes() / 4).cast_signed(),
+            _ => floor,
+        };
+        budget.take(PAGE_BYTES.min(bytes_max), floor - buffers)
+    }
+
+    fn has_claim(&self) -> bool {
+        self.budget.claims[self.place].load(Relaxed) > 0
     }
 
     fn free_bytes(&self) -> usize {

@@ -25,7 +25,7 @@ impl Pins {
         let item = cache.peek_any(key, now)?;
         let (record, stamp) = (ItemRecord::of(&item), item.stamp().map(Stamp::from_bits));
         let lease = cache.lease(key, now)?;
-        if !has_room_to_replace(cache, &lease) {
+        if !has_room_to_replace(cache, key, &lease) {
             cache.release(lease);
             return None;
         }
@@ -59,11 +59,14 @@ impl Pins {
 }
 
 /// A write to a leased value needs memory for a second one. It must not fail for the sake of a pin.
-fn has_room_to_replace(cache: &Cache, lease: &Lease) -> bool {
+fn has_room_to_replace(cache: &Cache, key: &Key<'_>, lease: &Lease) -> bool {
     let stats = cache.stats();
     let free_bytes = stats.pages_total.saturating_sub(stats.pages_in_use) * PAGE_BYTES as u64;
     let supply_bytes = cache.supply_bytes() as u64;
-    let is_evictable = cache.eviction().may_lose(false);
-    stats.leased_bytes <= (stats.memory_bytes_max + supply_bytes) / 3
-        && (is_evictable || free_bytes + supply_bytes >= 2 * cache.leased_value(lease).len() as u64)
+    let (share, shares) = (cache.share_of(key), cache.shares());
+    let bytes_max = shares[share].bytes_max as u64;
+    let room = (free_bytes + supply_bytes)
+        .min(bytes_max.saturating_sub(shares.usage().bytes_of(share) as u64));
+    stats.leased_bytes <= (stats.memory_bytes_max + supply_bytes).min(bytes_max) / 3
+        && (cache.may_lose(key, false) || room >= 2 * cache.leased_value(lease).len() as u64)
 }

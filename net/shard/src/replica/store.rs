@@ -244,7 +244,10 @@ impl Store for ShardStore<'_> {
     }
 
     fn set_collection(&mut self, range: Range, key: &[u8], piece: &[u8], head: ItemHead) -> bool {
-        let mut arriving = Arriving::new(Assembler::Collection(None), None);
+        let mut arriving = Arriving::new(
+            Assembler::new(false, &self.key(range, key), self.cache),
+            None,
+        );
         // If this fails, elements are missing at the end.
         arriving.push(self.cache, piece);
         self.store(Some(arriving), range, key, head, &[])
@@ -256,8 +259,8 @@ impl Store for ShardStore<'_> {
         cursor.position
     }
 
-    fn may_evict(&self, ttl_ms: Option<u64>) -> bool {
-        self.cache.eviction().may_lose(ttl_ms.is_some())
+    fn may_evict(&self, range: Range, key: &[u8], ttl_ms: Option<u64>) -> bool {
+        self.cache.may_lose(&self.key(range, key), ttl_ms.is_some())
     }
 
     fn edit(
@@ -327,8 +330,8 @@ impl Store for ShardStore<'_> {
         next
     }
 
-    fn stage_begin(&mut self, head: ItemHead) -> StageId {
-        let assembler = Assembler::new(head.elements_count == 0, self.cache);
+    fn stage_begin(&mut self, range: Range, key: &[u8], head: ItemHead) -> StageId {
+        let assembler = Assembler::new(head.elements_count == 0, &self.key(range, key), self.cache);
         let begun = Some(Arriving::new(assembler, self.budget));
         let free = self.stages.iter().position(Option::is_none);
         let place = free.unwrap_or(self.stages.len());

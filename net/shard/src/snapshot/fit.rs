@@ -8,14 +8,13 @@
 //!    copy of a range must have all of them, so the next pass takes only the primaries, and gives up whole ranges.
 
 use fulmar_cluster::{Range, RangeSet};
-use fulmar_engine::{Cache, Eviction, Key};
+use fulmar_engine::{Cache, Key};
 
 use super::load::{Name, Placed, is_name_of};
 use super::record::{Kind, Record};
 use super::summary::Summary;
-use crate::Labels;
 use crate::memory::limit_of;
-use crate::{Budget, Shard, Shortage};
+use crate::{Budget, Labels, Shard, Shortage};
 
 /// Only a value with this share of the memory limit is taken for the cause of a shortage.
 const LARGE_DIVISOR: usize = 16;
@@ -42,8 +41,7 @@ pub enum Pass {
 pub(crate) struct Fit {
     passes_count: usize,
     oversized: Vec<Name>,
-    /// The shard's own policy, while a pass evicts protected items.
-    suspended: Option<Eviction>,
+    takes_only_protected: bool,
     takes_only_primaries: bool,
     wanted: Option<Pass>,
     /// The engine's count at the last failure. If it is the same at the next, that has another cause.
@@ -64,11 +62,11 @@ impl Fit {
         }
     }
 
-    /// Gives the engine its policy back.
+    /// Gives the engine its policies back.
     pub(super) fn end_pass(&mut self, cache: &mut Cache) {
-        if let Some(policy) = self.suspended.take() {
+        if std::mem::take(&mut self.takes_only_protected) {
             self.dropped_count += cache.stats().evicted;
-            cache.set_eviction(policy);
+            cache.suspend_policies(false);
         }
     }
 }
@@ -85,7 +83,7 @@ impl Shard {
                 fit.takes_only_primaries || fit.dropped_count > 0,
             ),
             None => (
-                (fit.suspended).is_some_and(|policy| policy.may_lose(record.deadline.is_some())),
+                fit.takes_only_protected && self.cache.may_lose(key, record.deadline.is_some()),
                 true,
             ),
         };
@@ -128,14 +126,20 @@ impl Shard {
         bytes_count >= limit / LARGE_DIVISOR
     }
 
+    /// Whether this pass may evict a key.
+    pub(super) fn may_drop(&self, key: &Key<'_>, has_deadline: bool) -> bool {
+        self.fit.takes_only_protected || self.cache.may_lose(key, has_deadline)
+    }
+
     /// Notes that a record could not be applied. A large value is named.
     #[cold]
-    pub(super) fn note_misfit(&mut self, has_deadline: bool, large: Option<Name>) {
+    pub(super) fn note_misfit(&mut self, key: &Key<'_>, has_deadline: bool, large: Option<Name>) {
+        let may_drop = self.may_drop(key, has_deadline);
         let (fit, count) = (&mut self.fit, self.cache.stats().out_of_memory);
         if std::mem::replace(&mut fit.out_of_memory, count) == count {
             return;
         }
-        match (self.cache.eviction().may_lose(has_deadline), large) {
+        match (may_drop, large) {
             (true, Some(name)) => fit.add_oversized(name),
             (false, _) if self.replica.is_none() => {
                 fit.wanted = fit.wanted.max(Some(Pass::Protected));
@@ -151,8 +155,11 @@ impl Shard {
     /// taken that item's room.
     pub fn abandon_pass(&mut self) {
         for staged in &self.staged {
-            if self.cache.eviction().may_lose(staged.has_deadline)
-                && self.is_large(staged.bytes_count)
+            let (database, name) = &staged.key;
+            if self.may_drop(
+                &self.cache.key(name).in_database(*database),
+                staged.has_deadline,
+            ) && self.is_large(staged.bytes_count)
             {
                 self.fit.add_oversized(staged.key.clone());
             }
@@ -183,8 +190,8 @@ impl Shard {
                 .forget_restored(|range| !primaries.contains(range));
         }
         if pass == Pass::Protected {
-            self.fit.suspended = Some(self.cache.eviction());
-            self.cache.set_eviction(Eviction::Lru);
+            self.fit.takes_only_protected = true;
+            self.cache.suspend_policies(true);
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fulmar_cluster::{Range, RangeSet, ShardIndex};
-use fulmar_engine::{Cache, Database, Dictionary, Expiry, Freshness, Key, Time};
+use fulmar_engine::{Cache, Database, Dictionary, Eviction, Expiry, Freshness, Key, Shares, Time};
 
 use super::record::{Kind, Record, compressed};
 use super::summary::{Stream, Summary};
@@ -27,9 +27,13 @@ impl Placed<'_> {
         self.key.plain_range()
     }
 
-    /// Whether it is a value, or a part of one, that expires.
-    pub fn has_deadline(&self) -> bool {
-        self.record.deadline.is_some()
+    /// Whether its share's policy lets its value go, if the node's policy is `general`.
+    pub fn is_evictable(&self, shares: &Shares, general: Eviction) -> bool {
+        let share = &shares[shares.of_key(self.key.database(), self.key.bytes())];
+        share
+            .eviction
+            .unwrap_or(general)
+            .may_lose(self.record.deadline.is_some())
     }
 
     /// How it changes the number of items.
@@ -163,6 +167,7 @@ impl Shard {
             .iter()
             .filter(|placed| placed.shard == self.index())
             .collect();
+        let exceeded = self.cache.exceed_maximums(true);
         for some in own.chunks(PREFETCH_KEYS_MAX) {
             self.cache.prefetch(some.iter().map(|placed| &placed.key));
             for Placed {
@@ -183,16 +188,17 @@ impl Shard {
                     _ => self.load_one((key, has_deadline), record, now),
                 };
                 if !is_loaded {
-                    self.note_misfit(has_deadline, None);
+                    self.note_misfit(key, has_deadline, None);
                     self.cache.delete(key, now.time);
                     self.fit.dropped_count += 1;
                     // A copy may lack only what can be evicted.
-                    if !self.cache.eviction().may_lose(has_deadline) {
+                    if !self.may_drop(key, has_deadline) {
                         self.give_up_copy(key.plain_range());
                     }
                 }
             }
         }
+        self.cache.exceed_maximums(exceeded);
     }
 
     /// Of a record's item. An effect does not tell.
@@ -258,12 +264,12 @@ impl Shard {
             }
             (Kind::StringPart | Kind::CollectionPart, None) if self.fit.is_oversized(key) => None,
             (_, Some(staged)) => staged,
-            (kind, None) => Some(Assembler::new(matches!(kind, Kind::StringPart), cache)),
+            (kind, None) => Some(Assembler::new(matches!(kind, Kind::StringPart), key, cache)),
         };
         let name = || (key.database(), key.bytes().into());
         let applied = value.map(|value| add_record(value, record, cache));
         if matches!(applied, Some(None)) {
-            self.note_misfit(has_deadline, self.is_large(bytes_count).then(name));
+            self.note_misfit(key, has_deadline, self.is_large(bytes_count).then(name));
         }
         let cache = &mut self.cache;
         match (record.kind, applied.flatten()) {

@@ -1,7 +1,7 @@
 //! Puts a value together from pieces and edits, where no client sees it.
 
 use fulmar_engine::limits::PACKED_BYTES_MAX;
-use fulmar_engine::{Cache, Chain, CollectionType, Draft, Editor};
+use fulmar_engine::{Cache, Chain, CollectionType, Draft, Editor, Key, ShareId};
 
 use crate::change::effect::{ElementChanges, overwrite_chain};
 
@@ -11,20 +11,23 @@ use crate::change::effect::{ElementChanges, overwrite_chain};
 pub(crate) enum Assembler {
     String(Chain),
     /// `None` until the first piece or edit tells the type.
-    Collection(Option<Draft>),
+    Collection(Option<Draft>, ShareId),
 }
 
 impl Assembler {
-    pub(crate) fn new(is_string: bool, cache: &mut Cache) -> Self {
+    pub(crate) fn new(is_string: bool, key: &Key<'_>, cache: &mut Cache) -> Self {
         match is_string {
-            true => Self::String(cache.chain_begin(0)),
-            false => Self::Collection(None),
+            true => Self::String(cache.chain_begin(cache.share_of(key), 0)),
+            false => Self::Collection(None, cache.share_of(key)),
         }
     }
 
     /// A whole string; `None` if there is no room.
-    pub(super) fn of_parts(parts: &[&[u8]], cache: &mut Cache) -> Option<Self> {
-        let mut value = Self::String(cache.chain_begin(parts.iter().map(|part| part.len()).sum()));
+    pub(super) fn of_parts(parts: &[&[u8]], key: &Key<'_>, cache: &mut Cache) -> Option<Self> {
+        let mut value = Self::String(cache.chain_begin(
+            cache.share_of(key),
+            parts.iter().map(|part| part.len()).sum(),
+        ));
         if parts.iter().all(|part| value.push(part, cache)) {
             return Some(value);
         }
@@ -36,18 +39,18 @@ impl Assembler {
     pub(crate) fn push(&mut self, piece: &[u8], cache: &mut Cache) -> bool {
         match (self, ElementChanges::new(piece)) {
             (Self::String(chain), _) => cache.chain_push(chain, piece).is_ok(),
-            (Self::Collection(draft), Some(all)) => {
+            (Self::Collection(draft, share), Some(all)) => {
                 // So long a piece would go through the packed form in vain.
                 let count = if piece.len() > 2 * PACKED_BYTES_MAX {
                     usize::MAX
                 } else {
                     0
                 };
-                editor(draft, all.kind, cache).is_some_and(|mut editor| {
+                editor(draft, *share, all.kind, cache).is_some_and(|mut editor| {
                     editor.reserve(count).is_ok() && all.apply(&mut editor)
                 })
             }
-            (Self::Collection(_), None) => piece.is_empty(),
+            (Self::Collection(..), None) => piece.is_empty(),
         }
     }
 
@@ -55,10 +58,10 @@ impl Assembler {
     pub(crate) fn edit(&mut self, edits: &[u8], cache: &mut Cache) -> bool {
         match (self, ElementChanges::new(edits)) {
             (Self::String(chain), _) => overwrite_chain(cache, chain, edits),
-            (Self::Collection(draft), Some(all)) => editor(draft, all.kind, cache)
+            (Self::Collection(draft, share), Some(all)) => editor(draft, *share, all.kind, cache)
                 .is_some_and(|mut editor| all.apply_to_part(&mut editor)),
             // A new deadline, which the value gets when it is stored.
-            (Self::Collection(_), None) => true,
+            (Self::Collection(..), None) => true,
         }
     }
 
@@ -66,24 +69,25 @@ impl Assembler {
     pub(crate) fn elements_count(&mut self, cache: &mut Cache) -> Option<usize> {
         match self {
             Self::String(_) => Some(0),
-            Self::Collection(draft) => Some(cache.draft_editor(draft.as_mut()?)?.view().len()),
+            Self::Collection(draft, _) => Some(cache.draft_editor(draft.as_mut()?)?.view().len()),
         }
     }
 
     pub(crate) fn free(self, cache: &mut Cache) {
         match self {
             Self::String(chain) => cache.chain_free(chain),
-            Self::Collection(Some(draft)) => cache.draft_free(draft),
-            Self::Collection(None) => {}
+            Self::Collection(Some(draft), _) => cache.draft_free(draft),
+            Self::Collection(None, _) => {}
         }
     }
 }
 
 fn editor<'a>(
     draft: &'a mut Option<Draft>,
+    share: ShareId,
     kind: CollectionType,
     cache: &'a mut Cache,
 ) -> Option<Editor<'a>> {
-    let draft = draft.get_or_insert_with(|| cache.draft_begin(kind));
+    let draft = draft.get_or_insert_with(|| cache.draft_begin(share, kind));
     cache.draft_editor(draft)
 }

@@ -160,7 +160,7 @@ pub(crate) fn copy(
         return Ok(Copied::Partly);
     }
     match target.assembler {
-        Assembler::Collection(Some(draft)) if is_whole == Ok(Some(true)) => {
+        Assembler::Collection(Some(draft), _) if is_whole == Ok(Some(true)) => {
             Ok(Copied::Whole(draft))
         }
         unfinished => {
@@ -226,7 +226,7 @@ fn resume(
     CopyTarget {
         names,
         cursor: ValueCursor::default(),
-        assembler: Assembler::Collection(None),
+        assembler: Assembler::new(false, &to.1, cache),
         restarts_count,
         stepped_at: now,
     }

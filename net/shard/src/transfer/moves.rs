@@ -1,4 +1,4 @@
-//! Moves a collection to another shard when there is no room for a copy: each piece leaves the source as soon as the
+//! Moves a collection to another shard or share when there is no room for a copy: each piece leaves the source as soon as the
 //! target has it, and its memory follows.
 
 use fulmar_engine::{Collection, CollectionType, Direction, Expiry};
@@ -20,8 +20,20 @@ pub(crate) fn move_in_pieces(
 ) -> Result<(), CommandError> {
     let (source, target) = (from.0.index(), to.0.index());
     let footprint = shards.at(source).cache.footprint(&from.1, now.time);
-    let bytes_max = 2 * footprint.ok_or(CommandError::OutOfMemory)? + SLACK_BYTES;
-    let can_grow = shards.at(target).cache.growth_bytes() >= bytes_max;
+    let footprint = footprint.ok_or(CommandError::OutOfMemory)?;
+    let bytes_max = 2 * footprint + SLACK_BYTES;
+    let (old_share, cache) = (
+        shards.at(source).cache.share_of(&from.1),
+        &shards.at(target).cache,
+    );
+    let (share, shares) = (cache.share_of(&to.1), cache.shares());
+    let kept_bytes = if cache.may_lose(&to.1, false) {
+        0
+    } else {
+        shares.usage().bytes_of(share)
+    };
+    let can_grow = cache.growth_bytes() >= bytes_max
+        && (share == old_share || kept_bytes + footprint <= shares[share].bytes_max);
     let budget = shards
         .budget()
         .filter(|_| can_grow)
@@ -34,7 +46,8 @@ pub(crate) fn move_in_pieces(
         budget.claim(Writes::Moving(bytes_max), shards),
         budget.available(),
     );
-    let (mut draft, mut moved_count) = (shards.at(target).cache.draft_begin(kind), 0);
+    let exceeded = shards.at(target).cache.exceed_maximums(true);
+    let (mut draft, mut moved_count) = (shards.at(target).cache.draft_begin(share, kind), 0);
     let is_whole = loop {
         let cache = &mut shards.at(source).cache;
         let Some(rest) = cache
@@ -62,13 +75,16 @@ pub(crate) fn move_in_pieces(
         }
         moved_count += names.len();
     };
-    if moved_count == 0 {
-        shards.at(target).cache.draft_free(draft);
-        return Err(CommandError::OutOfMemory);
-    }
-    let stored = shards
-        .at(target)
-        .store_draft(&to.1, (draft, expiry), None, now);
+    let shard = shards.at(target);
+    let stored = match moved_count {
+        0 => {
+            shard.cache.draft_free(draft);
+            None
+        }
+        _ => Some(shard.store_draft(&to.1, (draft, expiry), None, now)),
+    };
+    shard.cache.exceed_maximums(exceeded);
+    let stored = stored.ok_or(CommandError::OutOfMemory)?;
     let source = shards.at(source);
     let effect = if is_whole {
         Effect::Deleted

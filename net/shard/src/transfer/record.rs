@@ -77,7 +77,7 @@ impl ItemRecord {
     ) -> bool {
         let first = parts.first().copied().unwrap_or_default();
         match &self.attributes {
-            _ if parts.len() > 1 => Assembler::of_parts(parts, cache)
+            _ if parts.len() > 1 => Assembler::of_parts(parts, key, cache)
                 .is_some_and(|value| self.store(key, value, cache, now)),
             None => cache.set(key, first, self.expiry(), now).is_ok(),
             Some(attributes) => cache
@@ -99,7 +99,7 @@ impl ItemRecord {
             Assembler::String(chain) => cache
                 .set_chain_with(key, chain, self.expiry(), *attributes, now)
                 .is_ok(),
-            Assembler::Collection(draft) => {
+            Assembler::Collection(draft, _) => {
                 draft.is_some_and(|draft| cache.set_draft(key, draft, self.expiry(), now).is_ok())
             }
         }

@@ -24,9 +24,11 @@ impl Shard {
         let _claim =
             (self.budget.clone()).and_then(|budget| budget.claim(Writes::Moving(bytes), self));
         self.begin_command(now);
+        let exceeded = self.cache.exceed_maximums(true);
         for record in log.records.into_iter().rev() {
             result = self.restore(record, now).and(result);
         }
+        self.cache.exceed_maximums(exceeded);
         result
     }
 

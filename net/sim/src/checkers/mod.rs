@@ -18,6 +18,7 @@ pub(crate) mod replies;
 pub(crate) mod rights;
 pub(crate) mod scan;
 pub(crate) mod settling;
+pub(crate) mod shares;
 pub(crate) mod snapshots;
 mod tally;
 mod timeline;

@@ -6,7 +6,7 @@ use std::fmt;
 use super::excuses::Excuse;
 
 /// The checkers, and how many verdicts each must give in a hundred seeds. That is about a tenth of the usual.
-const VERDICTS_MIN: [(&str, u64); 25] = [
+const VERDICTS_MIN: [(&str, u64); 26] = [
     ("batches", 1_000),
     ("counters", 500),
     ("dictionaries", 300),
@@ -28,6 +28,7 @@ const VERDICTS_MIN: [(&str, u64); 25] = [
     ("rights", 1_000),
     ("scan", 80),
     ("settling", 10),
+    ("shares", 300),
     ("snapshots", 2_000),
     ("sums", 1_000),
     ("tracking", 5_000),

@@ -23,6 +23,7 @@ mod rights;
 mod scan;
 mod scene;
 mod sent;
+pub(crate) mod shares;
 mod slot_map;
 mod table;
 mod transactions;
@@ -117,6 +118,10 @@ pub(crate) enum Workload {
     Filler,
     /// Writes values from which dictionaries are learnt.
     Documents,
+    /// Writes keys that fit the minimum of their share.
+    Tenant,
+    /// Changes the rules of shares.
+    ShareRules,
     /// Fills a key, and takes batches out of it.
     Batches,
     /// Sends pipelines of heavy commands.
@@ -223,6 +228,8 @@ impl Workload {
             Self::Consumer => queues::consume(client).await,
             Self::LongScripts => load::long_scripts(client).await,
             Self::Documents => documents::write_and_read(client).await,
+            Self::Tenant => shares::write_within_minimum(client).await,
+            Self::ShareRules => shares::change_rules(client).await,
             Self::Filler => load::fill(client).await,
             Self::Batches => batches::fill_and_take(client).await,
             Self::Heavy => heavy::copy_sets(client).await,

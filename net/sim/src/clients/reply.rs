@@ -127,6 +127,8 @@ impl Reply {
             Some("TRYAGAIN" | "CLUSTERDOWN" | "LOADING") => Failure::Unavailable,
             Some("BUSY" | "MOVED" | "CROSSSLOT" | "EXECABORT") => Failure::Refused,
             Some("OOM") => Failure::OutOfMemory,
+            // HTTP's words where RESP answers a long command with OOM.
+            _ if text.starts_with("too many long values") => Failure::OutOfMemory,
             _ if text.contains("outcome is unknown") || text.contains("Script ended") => {
                 Failure::Unknown
             }

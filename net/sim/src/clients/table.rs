@@ -9,8 +9,9 @@ use crate::checkers::{Case, reference};
 use crate::plan::pick;
 use crate::world::REFERENCE;
 
-/// They change the cluster, so the operator sends them as a plan's faults.
-const OPERATORS: &str = "cluster|adopt cluster|branch cluster|drain cluster|failover cluster|freeze cluster|layout cluster|rebalance shutdown";
+/// They change the cluster, so only operators send them.
+const OPERATORS: &str = "cluster|adopt cluster|branch cluster|drain cluster|failover cluster|freeze cluster|layout cluster|rebalance \
+    share|del share|set shutdown";
 /// They disturb other clients, or don't have exactly one reply. Only unruly clients send them.
 const UNRULY: &str = "client|kill client|pause client|reply client|unblock cluster|delstep cluster|reserve config|set delmatch exec \
     flushall flushdb mcflush monitor multi psubscribe punsubscribe quit save script|flush script|kill ssubscribe subscribe \

@@ -16,7 +16,7 @@ pub use self::shrink::shrink;
 use crate::clients::Workload;
 
 /// All bugs that can be put back. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
-pub const BUGS: [(Bug, &str); 28] = [
+pub const BUGS: [(Bug, &str); 29] = [
     (Bug::WritesIntoOpenCut, "Transfers"),
     (Bug::WaitsForQuorumForEver, ""),
     (Bug::WaitsAddUp, ""),
@@ -45,6 +45,7 @@ pub const BUGS: [(Bug, &str); 28] = [
     (Bug::ForgetsClusterStop, "is_damaged: true"),
     (Bug::ReportsFalseLoss, ""),
     (Bug::HidesLackOfRoom, "Filler"),
+    (Bug::IgnoresMinimums, "Filler"),
 ];
 
 /// `--drain-timeout` and `--max-replica-lag-ms`.
@@ -81,6 +82,8 @@ pub(crate) struct Setup {
     pub(crate) minority: Minority,
     pub(crate) dispatch: Dispatch,
     pub(crate) eviction: Eviction,
+    /// That of the tenant's share; `None`: there are no shares.
+    pub(crate) tenant_policy: Option<Eviction>,
     pub(crate) compression: Compression,
     /// There is little memory, and a client keeps it full.
     pub(crate) is_memory_full: bool,
@@ -153,6 +156,20 @@ impl Plan {
         }
         if setup.eviction.may_lose(false) && rng.u8(..4) == 0 {
             setup.eviction = Eviction::Auto;
+        }
+        if rng.u8(..if setup.is_memory_full { 2 } else { 8 }) == 0
+            && !setup.is_upgraded
+            && !setup.is_unruly
+        {
+            setup.tenant_policy = Some(pick(rng, &Eviction::ALL));
+            let workloads = [Workload::Tenant, Workload::ShareRules]
+                .into_iter()
+                .take(rng.usize(1..=3));
+            clients.extend(workloads.map(|workload| Client {
+                workload,
+                seed: rng.u64(..),
+                pause_ms: 20,
+            }));
         }
         // Large keys in the shortest steps would take too many turns.
         if clients
@@ -233,6 +250,7 @@ impl Setup {
             } else {
                 pick(rng, &Eviction::ALL)
             },
+            tenant_policy: None,
             compression: Compression::Auto,
             is_memory_full: kind < 3 && nodes_count <= 3,
             element_us: pick(rng, &[1, 1, 10, 60]),
@@ -260,11 +278,13 @@ impl Setup {
 
     /// The memory for each shard. A full node that can evict comes back with less.
     pub(crate) fn shard_bytes(&self, is_restart: bool) -> u64 {
-        match self.is_memory_full {
-            true if is_restart || self.eviction == Eviction::Never => 5 << 20,
-            true => 6 << 20,
-            false => 48 << 20,
-        }
+        let for_tenant = self.tenant_policy.map_or(0, |_| 4 << 20);
+        for_tenant
+            + match self.is_memory_full {
+                true if is_restart || self.eviction == Eviction::Never => 5 << 20,
+                true => 6 << 20,
+                false => 48 << 20,
+            }
     }
 }
 

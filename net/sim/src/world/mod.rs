@@ -263,6 +263,11 @@ impl World<'_> {
             now,
         );
         for item in probe::take_evicted() {
+            if self.scene.setup.tenant_policy.is_some() {
+                self.scene.judge("shares", |_, _| {
+                    crate::checkers::shares::check_eviction(&item.key)
+                });
+            }
             self.scene.judge("memory", |checkers, _| {
                 checkers.timeline.note_eviction(item, now)
             });

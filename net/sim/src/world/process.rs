@@ -15,6 +15,7 @@ use fulmar_shard::Bug;
 
 use crate::checkers::snapshots::Snapshots;
 use crate::clients::port_number;
+use crate::clients::shares::tenant_rule;
 use crate::kernel::thread::{self, BUSY_US_MIN, Break, Thread};
 use crate::kernel::{
     CLUSTER_NAME, CoreId, Due, Kernel, MS, SimBackend, SimDatagrams, SimDisk, SimHost, SimListener,
@@ -242,6 +243,11 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
         value_bytes_max: 1 << 20,
         eviction: setup.eviction,
         compression_exempt: Vec::new(),
+        shares: Vec::from_iter(setup.tenant_policy.map(|policy| {
+            tenant_rule("", policy, setup)
+                .parse()
+                .expect("a valid rule")
+        })),
         prefix_separators: Some(":".to_owned()),
         hot_key_rps: 10,
         hot_copy_ms: setup.hot_copy_ms,

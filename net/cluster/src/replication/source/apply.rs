@@ -167,12 +167,12 @@ impl Source {
                 let is_stored = context
                     .store
                     .set(range, key, value, ttl_ms, stamp, attributes);
-                let is_lost = !is_stored && !context.store.may_evict(ttl_ms);
+                let is_lost = !is_stored && !context.store.may_evict(range, key, ttl_ms);
                 self.note_replaced(entry, key, is_lost, context);
             }
             EntryKind::SetCollection { key, head, piece } => {
                 let is_stored = context.store.set_collection(range, key, piece, head);
-                let is_lost = !is_stored && !context.store.may_evict(head.ttl_ms);
+                let is_lost = !is_stored && !context.store.may_evict(range, key, head.ttl_ms);
                 self.note_replaced(entry, key, is_lost, context);
             }
             EntryKind::Delete { key } => {
@@ -286,12 +286,12 @@ impl Source {
             };
             return context.note_change(range, seq, kind);
         }
-        if fits && !context.store.may_evict(ttl_ms) {
+        if fits && !context.store.may_evict(range, key, ttl_ms) {
             return self.note_replaced(entry, key, true, context);
         }
         // While the position waits, what the key has is not outdated. A full sync may go on in another
         // session, which has forgotten the key.
-        let is_awaited = match context.store.may_evict(ttl_ms) {
+        let is_awaited = match context.store.may_evict(range, key, ttl_ms) {
             true => self.missing.want(range, entry.term, key, context.now),
             false => self.missing.insist(range, entry.term, key, context.now),
         };

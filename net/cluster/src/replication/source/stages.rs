@@ -38,7 +38,7 @@ impl Stages {
             head,
             begun: now,
             pushed_bytes: 0,
-            place: Some(store.stage_begin(head)),
+            place: Some(store.stage_begin(range, key, head)),
         });
     }
 
@@ -105,10 +105,9 @@ impl Stages {
                 false
             }
         };
-        Ok((
-            staged.key,
-            !is_stored && !is_expired && !store.may_evict(head.ttl_ms),
-        ))
+        let is_lost =
+            !is_stored && !is_expired && !store.may_evict(range, &staged.key, head.ttl_ms);
+        Ok((staged.key, is_lost))
     }
 
     pub(super) fn abort(&mut self, lane: Lane, store: &mut dyn Store) {

@@ -59,7 +59,7 @@ fn remove_names(call: &mut Call<'_>, kind: CollectionType, event: KeyEvent) -> R
 #[inline]
 fn claim_beyond(call: &mut Call<'_>, args_max: usize) -> Parsed<Claim> {
     match call.args.len() > args_max {
-        true => call.keys.claim(call.args.iter().map(|arg| arg.len())),
+        true => call.keys.claim_for([call.args[1]], call.args),
         false => Ok(Claim::default()),
     }
 }

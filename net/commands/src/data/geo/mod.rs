@@ -137,7 +137,7 @@ fn add(call: &mut Call<'_>) -> Replied {
         .iter()
         .map(|[longitude, latitude, _]| Ok(parse_point(longitude, latitude)?.score()));
     let (scores, mut count) = (scores.collect::<Parsed<Vec<_>>>()?, 0);
-    let _claim = call.keys.claim(call.args.iter().map(|arg| arg.len()))?;
+    let _claim = call.keys.claim_for([call.args[1]], call.args)?;
     call.keys
         .entry(call.args[1])
         .edit_collection(SortedSet, KeyEvent::ZAdd, |edit| {

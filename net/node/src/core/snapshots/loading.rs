@@ -110,8 +110,9 @@ impl Reader {
         let records =
             load.contents.summary.streams[stream].place(&self.block, dispatcher.placement());
         let mut records = records.ok_or_else(|| Damage::At(blocks.offset()))?;
-        if process.snapshots.skips_expiring {
-            records.retain(|record| !record.has_deadline());
+        if process.snapshots.skips_evictable {
+            let shares = process.budget.shares();
+            records.retain(|record| !record.is_evictable(&shares, process.config.eviction));
         }
         let shards =
             (self.unapplied).get_or_insert_with(|| records.iter().map(|one| one.shard).collect());
@@ -124,6 +125,7 @@ impl Reader {
         let is_busy = |&index: &ShardIndex| {
             let mut tokens = Tokens::new(&process.shards);
             if tokens.try_take(index) {
+                process.budget.settle(&mut tokens);
                 // What was in memory before may include the reserve.
                 let _reserve = process
                     .budget
@@ -219,9 +221,9 @@ impl Reader {
                 "{dropped} items did not fit --max-memory or --max-value-size, so the snapshot is not loaded whole. {KEPT}"
             );
         }
-        if snapshots.skips_expiring {
+        if snapshots.skips_evictable {
             tracing::warn!(
-                "the snapshot's keys with a TTL are left out, since it is older than --snapshot-max-age. {KEPT}"
+                "the snapshot's evictable keys are left out, since it is older than --snapshot-max-age. {KEPT}"
             );
         }
         if process.cluster.is_none()
@@ -234,7 +236,7 @@ impl Reader {
         }
         let mut state = lock(&snapshots.state);
         (state.load, state.ended_at) = (None, dispatcher.now().time);
-        let is_whole = damage.is_none() && dropped == 0 && !snapshots.skips_expiring;
+        let is_whole = damage.is_none() && dropped == 0 && !snapshots.skips_evictable;
         state.replaceable = is_whole.then(|| self.load.contents.id());
         state.stats.loaded_items = items;
         if damage.is_none() {

@@ -1,9 +1,10 @@
 //! A running script's part of the memory budget: for its own data, and for what it writes.
 
 use fulmar_commands::table::{CommandSpec, Flags, find};
+use fulmar_engine::ShareSet;
 use fulmar_protocol::CommandError;
 use fulmar_script::{Digest, Script};
-use fulmar_shard::{Account, Budget, Charge, Claim, Purpose, ShardIndex, Writes};
+use fulmar_shard::{Account, Charge, Claim, Purpose, ShardIndex, ShardSet, Writes};
 
 use super::undo::Undo;
 use crate::dispatch::held_shards::HeldShards;
@@ -19,19 +20,23 @@ pub(super) struct ScriptMemory {
     pub(super) undo: Undo,
     /// What its keys and arguments need if they are stored.
     input_bytes: usize,
+    /// Those of its declared keys, and of the others that it has written.
+    shares: ShareSet,
     /// Set by its first write.
     claim: Option<Claim>,
 }
 
 impl ScriptMemory {
-    pub(super) fn new(script: &Script<'_>, budget: &Budget) -> Self {
+    pub(super) fn new(script: &Script<'_>, shards: &mut HeldShards<'_, '_>) -> Self {
+        let budget = &shards.publisher.process.budget;
         let lengths = script.keys.iter().chain(script.args).map(|word| word.len());
         Self {
-            input_bytes: if budget.has_reserve() {
+            input_bytes: if budget.needs_claims() {
                 budget.bytes_to_store(lengths)
             } else {
                 0
             },
+            shares: shards.shares_of(&mut script.keys.iter().copied()),
             digest: script.digest,
             charge: None,
             is_large: false,
@@ -79,7 +84,8 @@ impl ScriptMemory {
         is_reserved
     }
 
-    /// To be called before each write. As in Redis, only the first is refused when memory is full.
+    /// To be called before each write. As in Redis, only the first is refused when memory is full, and the first to a share
+    /// of which it has declared no key.
     ///
     /// # Errors
     /// Memory might run out before its last write.
@@ -90,31 +96,42 @@ impl ScriptMemory {
         args: &[&[u8]],
         shards: &mut HeldShards<'_, '_>,
     ) -> Result<(), CommandError> {
-        let process = shards.publisher.process;
-        let stores = spec.flags.contains(Flags::DENY_OOM);
-        if self.claim.is_some() || !process.budget.has_reserve() {
+        let budget = &shards.publisher.process.budget;
+        if !budget.needs_claims() {
             return Ok(());
         }
-        let budget = &process.budget;
+        let shares = ShareSet(self.shares.0 | shards.shares_of(&mut spec.keys_in(args)).0);
+        if self.claim.is_some() && shares == self.shares || !budget.may_refuse(shares) {
+            return Ok(());
+        }
+        let stores = spec.flags.contains(Flags::DENY_OOM);
         let bytes = self.input_bytes.max(args.iter().map(|arg| arg.len()).sum());
-        self.claim = stores
-            .then(|| budget.claim(Writes::Storing(bytes), shards))
+        let claim = |writes, shards: &mut HeldShards<'_, '_>| match self.claim {
+            Some(_) => budget
+                .admits(writes, ShareSet(shares.0 & !self.shares.0), shards)
+                .then(Claim::default),
+            None => budget.claim_in(shares, writes, shards),
+        };
+        let granted = stores
+            .then(|| claim(Writes::Storing(bytes), shards))
             .flatten()
             .or_else(|| {
-                let may_go_on = !stores || self.has_text(shards, allows_oom);
+                let may_go_on = !stores
+                    || spec.moves_element() && !budget.is_node_full()
+                    || self.has_text(shards, allows_oom);
                 may_go_on
-                    .then(|| budget.claim(Writes::Freeing(self.input_bytes), shards))?
+                    .then(|| claim(Writes::Freeing(self.input_bytes), shards))?
                     .or_else(|| {
                         // Draining must always work, since it is the way out.
                         let only_drains =
                             self.has_text(shards, |text| !names_storing_command(text));
-                        only_drains.then(|| budget.claim(Writes::Draining, shards))?
+                        only_drains.then(|| claim(Writes::Draining, shards))?
                     })
             });
         self.claim
-            .as_ref()
-            .map(drop)
-            .ok_or(CommandError::OutOfMemory)
+            .get_or_insert(granted.ok_or(CommandError::OutOfMemory)?);
+        self.shares = shares;
+        Ok(())
     }
 
     /// Whether the text of the script, or of its library, is of some kind.

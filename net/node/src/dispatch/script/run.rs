@@ -54,7 +54,7 @@ impl CoreScripts<'_> {
         let was_long = self.long.has(digest);
         let slice_us = if was_long { SLICE_US_MIN } else { SLICE_US_MAX };
         let switch = KillSwitch::default();
-        let mut memory = ScriptMemory::new(&script, &shards.publisher.process.budget);
+        let mut memory = ScriptMemory::new(&script, shards);
         let mut caller = Caller {
             memory: &mut memory,
             shards,

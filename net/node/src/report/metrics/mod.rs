@@ -6,6 +6,7 @@
 mod cluster;
 mod durations;
 mod prefixes;
+mod shares;
 mod snapshots;
 
 use std::sync::atomic::AtomicU64;
@@ -46,7 +47,7 @@ type Level<L> = Family<L, Gauge<u64, AtomicU64>>;
 type Read = fn(&CoreHandle, &Stats) -> u64;
 
 /// Counters. The text format appends `_total`.
-const TOTALS: [(&str, &str, Read); 22] = [
+const TOTALS: [(&str, &str, Read); 23] = [
     (
         "turns",
         "Iterations of the core's event loop",
@@ -101,6 +102,11 @@ const TOTALS: [(&str, &str, Read); 22] = [
     ("doorbells", "Sleeping cores woken", |handle, _| {
         count(handle, |c| &c.doorbells)
     }),
+    (
+        "delayed_commands",
+        "Commands that waited for the rates of their users",
+        |handle, _| count(handle, |c| &c.delayed_commands),
+    ),
     ("hits", "Reads that found their key", |_, stats| stats.hits),
     ("misses", "Reads that did not find their key", |_, stats| {
         stats.misses
@@ -246,6 +252,7 @@ pub(crate) fn render(process: &Process, user: Option<&User>) -> String {
     durations::register(process, &mut registry);
     register_hot_keys(process, user, &mut registry);
     prefixes::register(process, user, &mut registry);
+    shares::register(process, registry.sub_registry_with_prefix("share"));
     cluster::register(process, registry.sub_registry_with_prefix("cluster"));
     if process.config.snapshots.is_some() {
         snapshots::register(

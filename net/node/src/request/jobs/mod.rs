@@ -11,6 +11,7 @@ pub(crate) mod overview;
 pub(crate) mod retry;
 pub(super) mod save;
 pub(crate) mod scan;
+mod shares;
 pub(crate) mod sleep;
 pub(crate) mod slices;
 pub(crate) mod wait;
@@ -30,6 +31,9 @@ const COMMANDS: &[(CommandId, Begin)] = &[
     (key_dump::ID, key_dump::begin),
     (CommandId::named("overview"), overview::begin_overview),
     (CommandId::named("prefixes"), overview::begin_prefixes),
+    (shares::DEL, shares::begin_del),
+    (shares::LIST, shares::begin_list),
+    (shares::SET, shares::begin_set),
 ];
 
 /// The job of such a command. It begins when the client's earlier commands have been executed.

@@ -1,14 +1,15 @@
-//! What a command changes for the whole cluster: users, scripts, libraries, and keyspace events.
+//! What a command changes for the whole cluster: users, shares, scripts, libraries, and keyspace events.
 //!
 //! It is executed here and then sent to the other members as `NEWS kind text`, which no client can send. Its reply is held
 //! until those that are heard have answered, so the change holds everywhere once a client knows of it. A member that
-//! misses it gets the users, the libraries and the subscriptions later, and a script with the command that needs it. Nodes of earlier
+//! misses it gets the users, the shares, the libraries and the subscriptions later, and a script with the command that needs it. Nodes of earlier
 //! releases answer with an error.
 
 use fulmar_cluster::NodeId;
 use fulmar_commands::server::{
     ChannelKind, ConnectionCommand, FunctionCommand, PubSubCommand, ScriptCommand,
 };
+use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::{DelayedFlush, KeyEventClasses};
 
@@ -30,6 +31,10 @@ pub(crate) type News = (&'static [u8], Vec<u8>);
 
 /// Records of users.
 const USERS: &[u8] = b"users";
+/// Records of shares.
+pub(super) const SHARES: &[u8] = b"shares";
+/// The rule of a SHARE SET. It changes nothing yet, but a node that could not keep it answers with an error.
+pub(super) const SHARE_PROPOSED: &[u8] = b"share-proposed";
 /// The text of SCRIPT LOAD.
 const SCRIPT: &[u8] = b"script";
 const NO_SCRIPTS: &[u8] = b"no-scripts";
@@ -99,6 +104,19 @@ pub(crate) fn sets_key_events(pairs: &[&[u8]]) -> bool {
     (pairs.iter().step_by(2)).any(|name| name.eq_ignore_ascii_case(b"notify-keyspace-events"))
 }
 
+/// What this node has against the news of another.
+pub(crate) fn objection(
+    kind: &[u8],
+    text: &[u8],
+    dispatcher: &Dispatcher<'_>,
+) -> Option<CommandError> {
+    let rule = (kind == SHARE_PROPOSED).then(|| str::from_utf8(text).ok()?.parse().ok())??;
+    let reason = dispatcher.process().check_share(&rule).err()?;
+    Some(CommandError::script(format!(
+        "ERR on another node, {reason}"
+    )))
+}
+
 /// Applies the news of another node. Those of a later release are ignored.
 pub(crate) fn apply(kind: &[u8], text: &[u8], from: NodeId, context: &mut Context<'_, '_>) {
     let (process, now) = (context.dispatcher.process(), context.now());
@@ -110,6 +128,10 @@ pub(crate) fn apply(kind: &[u8], text: &[u8], from: NodeId, context: &mut Contex
     };
     match [kind, text] {
         [USERS, text] => return process.access.merge(text),
+        [SHARES, text] => {
+            process.merge_shares(text);
+            return process.budget.settle(context.tokens);
+        }
         [SCRIPT, text] => return script(ScriptCommand::Load { text }),
         [NO_SCRIPTS, _] => return script(ScriptCommand::Flush),
         [LIBRARIES, records] => return context.dispatcher.scripts.merge_libraries(records),
@@ -158,10 +180,14 @@ pub(crate) fn repeat_listening(dispatcher: &mut Dispatcher<'_>) {
     dispatcher.broadcast(ConnectionId::NOBODY, &[news], |_| true);
 }
 
-/// Tells these members what they may have missed: the summary of the libraries, and the last `flush_all`.
+/// Tells these members what they may have missed: the shares, the summary of the libraries, and the last `flush_all`.
 pub(crate) fn offer_news(to: &[NodeId], dispatcher: &mut Dispatcher<'_>) {
     if to.is_empty() {
         return;
+    }
+    let shares = dispatcher.process().shares.text_for_nodes();
+    if !shares.is_empty() {
+        tell(to, SHARES, shares.as_bytes(), dispatcher);
     }
     if let Some(summary) = dispatcher.scripts.library_summary() {
         tell(to, LIBRARIES_OFFERED, summary.as_bytes(), dispatcher);

@@ -139,7 +139,7 @@ impl Job for Collector {
     }
 }
 
-fn reply_json(value: &Value, reply: &mut dyn ReplySink) {
+pub(super) fn reply_json(value: &Value, reply: &mut dyn ReplySink) {
     match value {
         Value::Null => reply.null(),
         Value::Bool(value) => reply.boolean(*value),

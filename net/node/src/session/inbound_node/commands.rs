@@ -404,7 +404,15 @@ impl InboundNodeSession {
                 if let Phase::Open(proven) = &self.phase {
                     news::apply(kind, text, proven.node, context);
                 }
-                with_sink(forwarded.form(), context.output.replies(), |sink| sink.ok());
+                let objection = news::objection(kind, text, context.dispatcher);
+                with_sink(
+                    forwarded.form(),
+                    context.output.replies(),
+                    |sink| match &objection {
+                        Some(error) => sink.error(error),
+                        None => sink.ok(),
+                    },
+                );
                 Ok(())
             }
             NodeRequest::Overview => {

@@ -142,9 +142,14 @@ function table(id, whenEmpty, order, columns) {
 
 const tables = {
   prefixes: table("prefixes", "No keys.", "bytes", [
-    ["prefix", "prefix", plain], ["memory", "bytes", bytes], ["share", "share", percent], ["saved", "saved_bytes", bytes], ["keys", "keys", count],
+    ["prefix", "prefix", plain], ["memory", "bytes", bytes], ["of all", "share", percent], ["saved", "saved_bytes", bytes], ["keys", "keys", count],
     ["types", "typeNames", plain], ["with TTL", "ttl_share", percent], ["reads/s", "reads", count],
     ["hit ratio", "hit_ratio", percent], ["writes/s", "writes", count], ["evictions/s", "evictions", count],
+  ]),
+  shares: table("shares", "", "bytes", [
+    ["share", "name", plain], ["policy", "policy", plain], ["memory", "bytes", bytes], ["minimum", "min_bytes", bytes], ["maximum", "max_bytes", bytes],
+    ["keys", "keys", count], ["reads/s", "reads", count], ["hit ratio", "hit_ratio", percent], ["with twice the memory", "doubled_hit_ratio", percent],
+    ["evictions/s", "evictions", count],
   ]),
   hot: table("hot", "No key is hot.", "reads", [["key", "key", plain], ["reads/s", "reads", count], ["writes/s", "writes", count]]),
   biggest: table("biggest", "No keys.", "bytes", [["key", "key", plain], ["type", "type", plain], ["memory", "bytes", bytes]]),
@@ -204,6 +209,7 @@ function show(data) {
   byId("policy").textContent = better ? `With --eviction ${better.policy} there would be ${percent(better.fewer_misses)} fewer misses.` : "";
   byId("saved").textContent = data.saved_bytes ? `Compression saves ${bytes(data.saved_bytes)}.` : "";
   showTreemap(data.prefixes);
+  byId("shares").parentElement.hidden = data.shares.length === 0;
   Object.entries(tables).forEach(([field, draw]) => draw(data[field]));
 }
 

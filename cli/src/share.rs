@@ -1,0 +1,125 @@
+//! `fulmar share`.
+
+use std::collections::HashMap;
+use std::error::Error;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use crate::size::Size;
+use crate::tool::{Ending, Target};
+
+const REPLY_MAX: Duration = Duration::from_secs(20);
+
+#[derive(Subcommand)]
+pub(crate) enum Action {
+    /// Add a share on all nodes, or replace its whole rule.
+    Set(Rule),
+    /// Show the shares, with their figures on one node.
+    List(Target),
+    /// Remove a share's rule on all nodes; its keys stay. Exit with 1 if there is none.
+    Del {
+        /// The share
+        name: String,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct Rule {
+    /// The share; 'default' has the keys of no other
+    name: String,
+    /// It has the keys that begin with this; may be repeated
+    #[arg(long)]
+    prefix: Vec<OsString>,
+    /// It has all keys of this database; may be repeated
+    #[arg(long, value_name = "INDEX")]
+    db: Vec<OsString>,
+    /// What others can't take from it on each node, such as 30% or 512MiB
+    #[arg(long, value_name = "SIZE")]
+    min: Option<OsString>,
+    /// The most that it takes on each node
+    #[arg(long, value_name = "SIZE")]
+    max: Option<OsString>,
+    /// Which of its keys are evicted, such as noeviction [default: as the node's]
+    #[arg(long)]
+    policy: Option<OsString>,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl Action {
+    pub(crate) fn run(&self) -> Result<Ending, Box<dyn Error>> {
+        match self {
+            Self::Set(rule) => {
+                rule.target
+                    .connect()?
+                    .execute::<()>(&rule.command(), REPLY_MAX)?;
+                list(&rule.target)
+            }
+            Self::List(target) => list(target),
+            Self::Del { name, target }
+                if target
+                    .connect()?
+                    .query(&["SHARE", "DEL", name], REPLY_MAX)? =>
+            {
+                list(target)
+            }
+            Self::Del { name, .. } => {
+                eprintln!("fulmar: there is no rule for the share {name}");
+                Ok(Ending::Unwell)
+            }
+        }
+    }
+}
+
+impl Rule {
+    fn command(&self) -> redis::Cmd {
+        let mut command = redis::cmd("SHARE");
+        command.arg("SET").arg(&self.name);
+        for (option, values) in [
+            ("PREFIX", &*self.prefix),
+            ("DB", &self.db),
+            ("MIN", self.min.as_slice()),
+            ("MAX", self.max.as_slice()),
+            ("POLICY", self.policy.as_slice()),
+        ] {
+            values
+                .iter()
+                .for_each(|value| _ = command.arg(option).arg(value.as_bytes()));
+        }
+        command
+    }
+}
+
+fn list(target: &Target) -> Result<Ending, Box<dyn Error>> {
+    let shares: Vec<HashMap<String, String>> =
+        target.connect()?.query(&["SHARE", "LIST"], REPLY_MAX)?;
+    let print = |[used, min, max, keys, hits, evicted, rule]: [&str; 7]| {
+        println!("{used:>9} {min:>9} {max:>9} {keys:>10} {hits:>7} {evicted:>11}  {rule}");
+    };
+    print(["memory", "min", "max", "keys", "hits", "evicted", "rule"]);
+    for share in &shares {
+        let text = |field| share.get(field).map_or("", String::as_str);
+        let number = |field| text(field).parse::<u64>().unwrap_or(0);
+        let [used, min, max] =
+            ["bytes", "min_bytes", "max_bytes"].map(|field| Size(number(field)).to_string());
+        let hits = match number("hits") + number("misses") {
+            0 => "-".to_owned(),
+            reads => format!("{:.1}%", 100.0 * number("hits") as f64 / reads as f64),
+        };
+        print([
+            &used,
+            &min,
+            &max,
+            text("keys"),
+            &hits,
+            text("evictions"),
+            text("rule"),
+        ]);
+    }
+    Ok(Ending::Well)
+}

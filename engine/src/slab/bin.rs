@@ -1,0 +1,60 @@
+//! A bin: the pages of one slab class that one share has.
+
+use super::{CLASSES_COUNT, ClassId, Slab};
+use crate::ShareId;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Bin {
+    pub(crate) share: ShareId,
+    pub(crate) class: ClassId,
+}
+
+impl Bin {
+    #[inline(always)]
+    pub(crate) const fn new(share: ShareId, class: ClassId) -> Self {
+        Self { share, class }
+    }
+
+    pub(crate) fn all_of(share: ShareId) -> impl Iterator<Item = Self> {
+        ClassId::all().map(move |class| Self { share, class })
+    }
+
+    /// Those of one share lie together.
+    #[inline(always)]
+    pub(crate) const fn index(self) -> usize {
+        self.share.index() * CLASSES_COUNT + self.class.index()
+    }
+
+    #[inline(always)]
+    pub(crate) const fn chunk_bytes(self) -> usize {
+        self.class.chunk_bytes()
+    }
+
+    #[inline(always)]
+    pub(crate) const fn chunks_per_page(self) -> usize {
+        self.class.chunks_per_page()
+    }
+
+    #[inline(always)]
+    pub(crate) fn has_nodes(self) -> bool {
+        self.class == ClassId::NODE
+    }
+}
+
+impl Slab {
+    /// The bins of a share that have pages.
+    pub(crate) fn bins_of(&self, share: ShareId) -> impl Iterator<Item = Bin> {
+        let has_pages = self.pages_of(share) > 0;
+        Bin::all_of(share)
+            .take_while(move |_| has_pages)
+            .filter(|&bin| self.owned_count(bin) > 0)
+    }
+}
+
+impl From<ClassId> for Bin {
+    /// That of the default share.
+    #[inline(always)]
+    fn from(class: ClassId) -> Self {
+        Self::new(ShareId::DEFAULT, class)
+    }
+}

@@ -1,0 +1,153 @@
+//! The figures of each share: for SHARE LIST, the metrics and the live page.
+
+use std::collections::BTreeMap;
+
+use fulmar_commands::acl::User;
+use fulmar_engine::{Share, ShareStats, Time};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::info::maxmemory_policy;
+use super::overview::rounded;
+use crate::locks::lock;
+use crate::process::Process;
+
+const STEP_MS: u64 = 1_000;
+/// Events of so many seconds ago count 1/e.
+const MEMORY_SECONDS: f64 = 10.0;
+/// With fewer reads a second there is no hit ratio.
+const READS_MIN: f64 = 0.01;
+
+/// Hits, misses, near misses and evictions.
+type Events<T> = [T; 4];
+
+/// Each share with its counts on this node, which are up to a tick old. No maximum is above the node's limit.
+pub(crate) fn counted(process: &Process) -> Vec<(Share, ShareStats)> {
+    let shards = Vec::from_iter(process.cores.iter().map(|core| core.shard_stats().shares));
+    let count = |(_, share): (_, &Share)| {
+        let mut sum = ShareStats::default();
+        shards
+            .iter()
+            .filter_map(|shard| shard.get(&share.name))
+            .for_each(|more| sum.add(more));
+        (
+            Share {
+                bytes_max: share.bytes_max.min(process.budget.limit()),
+                ..share.clone()
+            },
+            sum,
+        )
+    };
+    process.budget.shares().iter().map(count).collect()
+}
+
+fn policy_name(share: &Share, process: &Process) -> &'static str {
+    maxmemory_policy(share.eviction.unwrap_or_else(|| process.tuning.eviction()))
+}
+
+/// The reply to SHARE LIST.
+pub(crate) fn list(process: &Process) -> Value {
+    let (rules, mut all) = (process.shares.all(), counted(process));
+    all[1..].sort_by_key(|(share, _)| share.name.clone());
+    let describe = |(share, stats): &(Share, ShareStats)| {
+        let rule = rules
+            .iter()
+            .find(|rule| rule.name == share.name)
+            .map_or_else(|| share.name.clone(), ToString::to_string);
+        json!({
+            "name": share.name, "rule": rule, "policy": policy_name(share, process), "min_bytes": share.bytes_min, "max_bytes": share.bytes_max,
+            "bytes": stats.bytes, "keys": stats.items, "hits": stats.hits, "misses": stats.misses, "near_misses": stats.near_misses, "evictions": stats.evicted,
+        })
+    };
+    all.iter().map(describe).collect()
+}
+
+/// The recent events of each share: their counts at the last step, and their numbers a second.
+#[derive(Default)]
+pub(crate) struct Trends {
+    stepped_ms: u64,
+    by_name: BTreeMap<String, (Events<u64>, Events<f64>)>,
+}
+
+impl Trends {
+    pub(crate) fn tick(&mut self, process: &Process, now: Time) {
+        if now.0 < self.stepped_ms + STEP_MS || !process.budget.shares().are_several() {
+            return;
+        }
+        let seconds = (now.0 - std::mem::replace(&mut self.stepped_ms, now.0)) as f64 / 1e3;
+        let kept = (-seconds / MEMORY_SECONDS).exp();
+        let step = |(share, stats): (Share, ShareStats)| {
+            let counts = [stats.hits, stats.misses, stats.near_misses, stats.evicted];
+            let (before, rates) = self
+                .by_name
+                .get(&share.name)
+                .copied()
+                .unwrap_or((counts, [0.0; 4]));
+            let rate = |event: usize| {
+                kept * rates[event]
+                    + (1.0 - kept) * counts[event].saturating_sub(before[event]) as f64 / seconds
+            };
+            (share.name, (counts, std::array::from_fn(rate)))
+        };
+        self.by_name = counted(process).into_iter().map(step).collect();
+    }
+}
+
+/// A share in the overview, of one node or of several.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ShareLine {
+    pub(super) name: String,
+    prefixes: Vec<Vec<u8>>,
+    policy: String,
+    /// Its memory, its minimum, its maximum and its keys.
+    sizes: [u64; 4],
+    rates: Events<f64>,
+}
+
+impl ShareLine {
+    /// None without rules.
+    pub(super) fn all_of(process: &Process) -> Vec<Self> {
+        let line = |(share, stats): (Share, ShareStats)| Self {
+            policy: policy_name(&share, process).to_owned(),
+            sizes: [
+                stats.bytes,
+                share.bytes_min as u64,
+                share.bytes_max as u64,
+                stats.items,
+            ],
+            rates: lock(&process.share_trends)
+                .by_name
+                .get(&share.name)
+                .map_or([0.0; 4], |&(_, rates)| rates),
+            name: share.name,
+            prefixes: share.prefixes,
+        };
+        counted(process)
+            .into_iter()
+            .filter(|_| process.budget.shares().are_several())
+            .map(line)
+            .collect()
+    }
+
+    pub(super) fn add(&mut self, other: &Self) {
+        self.sizes =
+            std::array::from_fn(|place| self.sizes[place].saturating_add(other.sizes[place]));
+        self.rates = std::array::from_fn(|place| self.rates[place] + other.rates[place]);
+    }
+
+    /// `None` if the user may not see it.
+    pub(super) fn show(&self, user: &User) -> Option<Value> {
+        let ([bytes, min, max, keys], [hits, misses, near_misses, evictions]) =
+            (self.sizes, self.rates);
+        let of_reads =
+            |part: f64| (hits + misses >= READS_MIN).then(|| rounded(part / (hits + misses)));
+        let is_visible = user.may(&[b"SHARE", b"LIST"])
+            || user.may_read(b"")
+            || self.prefixes.iter().any(|prefix| user.may_read(prefix));
+        is_visible.then(|| json!({
+            "name": self.name, "policy": self.policy, "bytes": bytes, "min_bytes": min, "max_bytes": max, "keys": keys, "reads": rounded(hits + misses),
+            "hit_ratio": of_reads(hits), "doubled_hit_ratio": of_reads(hits + near_misses.min(misses)), "evictions": rounded(evictions),
+        }))
+    }
+}

@@ -1,0 +1,107 @@
+//! Divides each share's memory between the shards.
+//!
+//! A share at one of its limits evicts its own items in the shard that writes, so its parts would never change. Therefore the shard
+//! with its oldest items gives up pages, which the others then take. A share above its maximum shrinks in all shards.
+
+use fulmar_engine::limits::{PAGE_BYTES, SHARES_MAX};
+use fulmar_engine::{Cache, ShareId};
+
+/// Ages that differ by less than this fraction count as equal.
+const TOLERANCE_DIVISOR: u64 = 3;
+/// A shard gives up at most this fraction of its part at a time.
+const STEP_DIVISOR: usize = 16;
+
+/// What one shard had of one share at its last report.
+#[derive(Clone, Copy, Debug, Default)]
+struct Part {
+    bytes: usize,
+    idle_bytes: u64,
+    evicted_count: u64,
+    is_at_limit: bool,
+    /// What it has evicted since the report before, at the limit, for its own writes.
+    wanted_bytes: usize,
+    /// What it was told to give up.
+    owed_bytes: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct ShareBalance(Vec<[Part; SHARES_MAX]>);
+
+impl ShareBalance {
+    pub(super) fn new(shards_count: usize) -> Self {
+        Self(vec![Default::default(); shards_count])
+    }
+
+    /// Takes a shard's report, and tells it what to give up.
+    pub(super) fn visit(&mut self, place: usize, cache: &mut Cache) {
+        let shares = std::sync::Arc::clone(cache.shares());
+        for (id, share) in shares.iter().filter(|_| shares.are_several()) {
+            let used = shares.usage().bytes_of(id);
+            if shares.usage().bytes_with_strays(id) > used + used / STEP_DIVISOR {
+                // Its oldest items have yet to arrive.
+                continue;
+            }
+            let is_at_limit =
+                used + PAGE_BYTES > share.bytes_max || used.abs_diff(share.bytes_min) <= PAGE_BYTES;
+            self.0[place][id.index()].update(cache, id, is_at_limit);
+            let owed = self.owed_bytes(
+                place,
+                id,
+                used.saturating_sub(share.bytes_max) / PAGE_BYTES,
+                used,
+            );
+            self.0[place][id.index()].owed_bytes = owed;
+            cache.shrink_share(id, owed);
+        }
+    }
+
+    fn owed_bytes(
+        &self,
+        place: usize,
+        share: ShareId,
+        excess_pages: usize,
+        used_bytes: usize,
+    ) -> usize {
+        let (own, parts) = (
+            self.0[place][share.index()],
+            self.0.iter().map(|parts| parts[share.index()]),
+        );
+        let is_oldest = parts
+            .clone()
+            .all(|other| other.idle_bytes <= own.idle_bytes);
+        if excess_pages > 0 {
+            let pages = excess_pages * (own.bytes / PAGE_BYTES) / (used_bytes / PAGE_BYTES);
+            return pages.max(is_oldest.into()) * PAGE_BYTES;
+        }
+        let younger = parts.filter(|other| {
+            other.idle_bytes + other.idle_bytes / TOLERANCE_DIVISOR < own.idle_bytes
+        });
+        match is_oldest && own.is_at_limit {
+            true => younger
+                .map(|other| other.wanted_bytes)
+                .sum::<usize>()
+                .min(own.bytes / STEP_DIVISOR),
+            false => 0,
+        }
+    }
+}
+
+impl Part {
+    fn update(&mut self, cache: &Cache, share: ShareId, is_at_limit: bool) {
+        let (stats, bytes) = (cache.share_stats(share), |bytes| {
+            usize::try_from(bytes).unwrap_or(usize::MAX)
+        });
+        let evicted_bytes =
+            stats.evicted.saturating_sub(self.evicted_count) * (stats.bytes / stats.items.max(1));
+        // Otherwise the items may have gone for somebody else.
+        let is_for_own = is_at_limit && self.owed_bytes == 0 && bytes(stats.bytes) >= self.bytes;
+        *self = Self {
+            bytes: bytes(stats.bytes),
+            idle_bytes: cache.idle_bytes_of(share),
+            evicted_count: stats.evicted,
+            is_at_limit,
+            wanted_bytes: if is_for_own { bytes(evicted_bytes) } else { 0 },
+            owed_bytes: 0,
+        };
+    }
+}
