@@ -31,11 +31,15 @@ impl Transactions {
                     ..case.clone()
                 }) || timeline.busy_us(&case) > 1_500 * MS)
         };
+        if other.is_none() || timeline.excuses_loss(&case) {
+            return Ok(());
+        }
         require(
-            other.is_none()
-                || timeline.excuses_loss(&case)
-                || timeline.excuse(Excuse::LateCommit, &case, may_be_late()),
+            timeline.excuse(Excuse::LateCommit, &case, may_be_late()),
             || format!("two transactions have incremented {value}"),
-        )
+        )?;
+        // The late write has set the counter back, so the higher values come again.
+        self.0.retain(|&claimed, _| claimed <= value);
+        Ok(())
     }
 }

@@ -278,7 +278,8 @@ impl Setup {
 
     /// The memory for each shard. A full node that can evict comes back with less.
     pub(crate) fn shard_bytes(&self, is_restart: bool) -> u64 {
-        let for_tenant = self.tenant_policy.map_or(0, |_| 4 << 20);
+        // Beside its share, the others' must still hold a page of each size class.
+        let for_tenant = self.tenant_policy.map_or(0, |_| 6 << 20);
         for_tenant
             + match self.is_memory_full {
                 true if is_restart || self.eviction == Eviction::Never => 5 << 20,
