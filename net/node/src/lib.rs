@@ -21,7 +21,7 @@
 //! script  snapshots | known scripts and their interpreters; the state of saving and loading
 //! link  shards      | connections between nodes; tokens, and batches between cores
 //! stats             | counters and the slow log
-//! users             | users, and where they are saved
+//! users  shares     | users and the rules of shares, and where they are saved
 //! config            | settings
 //! tls               | certificates and encrypted streams
 //! host              | the interface to the outside
@@ -73,7 +73,6 @@ mod tuner;
 mod users;
 mod wire;
 
-pub use self::admin::config::eviction_named;
 pub use self::admin::tuning::reserve_clients;
 pub use self::boot::member::MemberParts;
 pub use self::boot::{Boot, BootError, Ports};
@@ -84,6 +83,8 @@ pub use self::config::change::{ConfigChange, TlsFile};
 pub use self::config::cluster::{ClusterConfig, Minority};
 pub use self::config::endpoint::{Endpoint, NoEndpoint};
 pub use self::config::log_level::LogLevel;
+pub use self::config::policy_names::eviction_named;
+pub use self::config::share_rule::ShareRule;
 pub use self::config::snapshots::SnapshotConfig;
 pub use self::config::{
     Config, Dispatch, HOT_COPY_MS_MAX, Io, Log, MemcachedConfig, SHARD_BYTES_MIN, UnixSocket,
@@ -92,7 +93,6 @@ pub use self::control::state::State;
 pub use self::core::{Core, Listener, Pause};
 pub use self::link::links::SILENT_MS_MAX;
 pub use self::node::{Node, TakenShard};
-pub use self::shares::ShareRule;
 pub use self::tls::{
     AuthClients, ServerCheck, TlsClient, TlsConfig, TlsError, TlsNodes, UserField,
 };

@@ -8,8 +8,8 @@ use fulmar_engine::Eviction;
 use crate::admin::tuning::reserve_clients;
 use crate::config::change::ConfigChange;
 use crate::config::log_level::LogLevel;
+use crate::config::share_rule::ShareRule;
 use crate::node::Node;
-use crate::shares::ShareRule;
 
 /// Changes the settings of a running server, from any thread. They have the same meaning as in [`Config`](crate::Config).
 #[derive(Clone)]

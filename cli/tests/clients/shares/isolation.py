@@ -16,7 +16,20 @@ from harness import Server, require, wait_until
 from job_queues.workers import Library
 from keeping.data import adding, frames, loaded, send_all
 from resp import Connection, ErrorReply
-from shares.tenants import JOBS, MEMORY, MIB, ONCE, SHOP, count_of, flood, listed, require_all, share, wait_for_keys, write
+from shares.tenants import (
+    JOBS,
+    MEMORY,
+    MIB,
+    ONCE,
+    SHOP,
+    count_of,
+    flood,
+    listed,
+    require_all,
+    share,
+    wait_for_keys,
+    write,
+)
 
 BOTH = {**MEMORY, "shares": f"{SHOP}; {JOBS}"}
 KINDS = ("hash", "set", "zset", "list", "stream")

@@ -1,7 +1,6 @@
 //! CONFIG GET and CONFIG SET: the parameters of Redis that mean something here.
 
 use fulmar_commands::acl::Password;
-use fulmar_engine::Eviction;
 use fulmar_protocol::command::number::memory_bytes;
 use fulmar_protocol::command::{glob, number};
 use fulmar_protocol::{CommandError, ReplySink};
@@ -12,10 +11,10 @@ use crate::config::buffer_limit;
 use crate::config::buffer_limit::BufferLimit;
 use crate::config::change::{ConfigChange, TlsFile};
 use crate::config::log_level::LogLevel;
+use crate::config::policy_names::{NOT_A_POLICY, eviction_named, maxmemory_policy};
 use crate::config::snapshots::SNAPSHOT_FILE;
 use crate::locks::lock;
 use crate::report::facts::NodeConfig;
-use crate::report::info::maxmemory_policy;
 
 /// Why a change can't be made while the server runs. It is identified by its position in the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,22 +135,6 @@ const NOT_A_LOG_LEVEL: &str =
     "argument(s) must be one of the following: debug, verbose, notice, warning";
 const TOO_MANY_CLIENTS: &str =
     "The operating system is not able to handle the specified number of clients";
-/// The eviction policies by Redis's names, in Redis's order. A policy that does not exist here means the one
-/// that is most like it.
-const POLICIES: [(&str, Eviction); 10] = [
-    ("volatile-lru", Eviction::VolatileLru),
-    ("volatile-lfu", Eviction::VolatileLru),
-    ("volatile-random", Eviction::VolatileLru),
-    ("volatile-ttl", Eviction::VolatileTtl),
-    ("allkeys-lru", Eviction::Lru),
-    ("allkeys-lfu", Eviction::S3Fifo),
-    ("allkeys-random", Eviction::Lru),
-    ("noeviction", Eviction::Never),
-    ("allkeys-s3-fifo", Eviction::S3Fifo),
-    ("allkeys-auto", Eviction::Auto),
-];
-const NOT_A_POLICY: &str = "argument(s) must be one of the following: volatile-lru, volatile-lfu, \
-     volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction, allkeys-s3-fifo, allkeys-auto";
 pub(super) const NOT_MEMORY: &str = "argument must be a memory value";
 pub(super) const NOT_AN_INTEGER: &str = "argument couldn't be parsed into an integer";
 /// Each entry can take some kilobytes.
@@ -242,12 +225,6 @@ impl Parameter {
             Self::Unixsocketperm => format!("{:o}", config.unix_socket_mode),
         }
     }
-}
-
-/// The policy for one of Redis's names.
-pub fn eviction_named(name: &[u8]) -> Option<Eviction> {
-    let named = |(own, _): &&(&str, _)| name.eq_ignore_ascii_case(own.as_bytes());
-    { POLICIES.iter().find(named) }.map(|&(_, eviction)| eviction)
 }
 
 /// The shortest period in Redis's pairs of seconds and changes; 0 if there is none.

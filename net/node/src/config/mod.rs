@@ -7,6 +7,8 @@ pub(crate) mod cluster;
 pub(crate) mod endpoint;
 pub(crate) mod log_level;
 pub(crate) mod memory_limit;
+pub(crate) mod policy_names;
+pub(crate) mod share_rule;
 pub(crate) mod snapshots;
 pub(crate) mod tuning;
 
@@ -22,8 +24,8 @@ use self::bind::Bind;
 use self::change::ConfigChange;
 use self::cluster::ClusterConfig;
 use self::log_level::LogLevel;
+use self::share_rule::ShareRule;
 use self::snapshots::SnapshotConfig;
-use crate::shares::ShareRule;
 use crate::tls::TlsConfig;
 
 /// How a core executes commands on another core's shard.

@@ -7,8 +7,7 @@ use fulmar_engine::{DATABASES_COUNT_MAX, Database, Eviction, Share};
 use fulmar_protocol::command::number::parse_size;
 use fulmar_protocol::resp::words;
 
-use crate::admin::config::eviction_named;
-use crate::report::info::maxmemory_policy;
+use super::policy_names::{eviction_named, maxmemory_policy};
 
 const NAME_BYTES_MAX: usize = 64;
 const PREFIX_BYTES_MAX: usize = 256;
@@ -22,14 +21,14 @@ pub struct ShareRule {
     pub(crate) name: String,
     pub(crate) prefixes: Vec<Vec<u8>>,
     pub(crate) databases: Vec<Database>,
-    pub(super) min: Option<Size>,
-    pub(super) max: Option<Size>,
-    pub(super) policy: Option<Eviction>,
+    pub(crate) min: Option<Size>,
+    pub(crate) max: Option<Size>,
+    pub(crate) policy: Option<Eviction>,
 }
 
 /// On each node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Size {
+pub(crate) enum Size {
     Bytes(u64),
     /// Of its limit, which is [`WHOLE`].
     Part(u64),
@@ -128,7 +127,7 @@ fn add<T: PartialEq>(all: &mut Vec<T>, new: T) -> bool {
 }
 
 /// For a message.
-pub(super) fn shown(word: &[u8]) -> String {
+pub(crate) fn shown(word: &[u8]) -> String {
     word[..word.len().min(PREFIX_BYTES_MAX)]
         .escape_ascii()
         .to_string()
@@ -179,7 +178,7 @@ impl Size {
     }
 
     /// At most the limit.
-    pub(super) fn bytes(self, limit: usize) -> usize {
+    pub(crate) fn bytes(self, limit: usize) -> usize {
         let bytes = match self {
             Self::Bytes(bytes) => bytes,
             Self::Part(part) => limit as u64 * part / WHOLE,

@@ -5,6 +5,7 @@ use crate::cluster::serving::Serving;
 use crate::host::{Backend, Operation};
 use crate::locks::lock;
 use crate::report::collect::totals;
+use crate::report::shares;
 use crate::request::jobs::news::repeat_listening;
 
 /// A tick comes at most this much earlier than usual.
@@ -29,7 +30,8 @@ impl<B: Backend> Core<'_, B> {
             (self.process.snapshots).tick(&self.process.budget, self.dispatcher.now());
             let unix_ms = self.dispatcher.now().unix_ms;
             lock(&self.process.history).tick(unix_ms, || totals(self.process, unix_ms));
-            lock(&self.process.share_trends).tick(self.process, self.dispatcher.now().time);
+            lock(&self.process.share_trends)
+                .tick(self.dispatcher.now().time, || shares::counted(self.process));
             let cluster = self.process.cluster.as_ref();
             let is_informed = cluster.is_none_or(|one| one.serving() == Serving::Everything);
             self.process.tracking.catch_up(is_informed);

@@ -2,6 +2,7 @@
 
 pub(crate) mod command_counters;
 pub(crate) mod core_handle;
+mod shares;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -25,10 +26,10 @@ use crate::locks::lock;
 use crate::push::monitors::Monitors;
 use crate::push::pubsub::{KeyEvents, PubSub};
 use crate::push::tracking::Tracking;
-use crate::report::shares::Trends;
 use crate::script::cache::Scripts;
 use crate::shards::cells::Cells;
 use crate::shares::ShareRules;
+use crate::shares::trends::Trends;
 use crate::snapshots::{Found, Snapshots};
 use crate::stats::commands::Durations;
 use crate::stats::counters::{Counter, Counters};

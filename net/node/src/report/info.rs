@@ -13,6 +13,7 @@ use fulmar_shard::Now;
 use super::facts::{NodeConfig, NodeFacts, NodeStats};
 use crate::cluster::map::sentinel::Instance;
 use crate::cluster::map::view::ClusterView;
+use crate::config::policy_names::maxmemory_policy;
 use crate::snapshots::stats::Persistence;
 
 /// Fulmar's own version.
@@ -414,16 +415,6 @@ struct Seconds(u64);
 impl fmt::Display for Seconds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{:06}", self.0 / 1_000_000, self.0 % 1_000_000)
-    }
-}
-
-/// The policy by Redis's name. Redis has no name for S3-FIFO, which also evicts any key.
-pub(crate) const fn maxmemory_policy(eviction: Eviction) -> &'static str {
-    match eviction {
-        Eviction::Lru => "allkeys-lru",
-        Eviction::S3Fifo => "allkeys-s3-fifo",
-        Eviction::Auto => "allkeys-auto",
-        Eviction::VolatileLru | Eviction::VolatileTtl | Eviction::Never => eviction.name(),
     }
 }
 

@@ -1,25 +1,18 @@
 //! The figures of each share: for SHARE LIST, the metrics and the live page.
 
-use std::collections::BTreeMap;
-
 use fulmar_commands::acl::User;
-use fulmar_engine::{Share, ShareStats, Time};
+use fulmar_engine::{Share, ShareStats};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::info::maxmemory_policy;
 use super::overview::rounded;
+use crate::config::policy_names::maxmemory_policy;
 use crate::locks::lock;
 use crate::process::Process;
+use crate::shares::trends::Events;
 
-const STEP_MS: u64 = 1_000;
-/// Events of so many seconds ago count 1/e.
-const MEMORY_SECONDS: f64 = 10.0;
 /// With fewer reads a second there is no hit ratio.
 const READS_MIN: f64 = 0.01;
-
-/// Hits, misses, near misses and evictions.
-type Events<T> = [T; 4];
 
 /// Each share with its counts on this node, which are up to a tick old. No maximum is above the node's limit.
 pub(crate) fn counted(process: &Process) -> Vec<(Share, ShareStats)> {
@@ -62,37 +55,6 @@ pub(crate) fn list(process: &Process) -> Value {
     all.iter().map(describe).collect()
 }
 
-/// The recent events of each share: their counts at the last step, and their numbers a second.
-#[derive(Default)]
-pub(crate) struct Trends {
-    stepped_ms: u64,
-    by_name: BTreeMap<String, (Events<u64>, Events<f64>)>,
-}
-
-impl Trends {
-    pub(crate) fn tick(&mut self, process: &Process, now: Time) {
-        if now.0 < self.stepped_ms + STEP_MS || !process.budget.shares().are_several() {
-            return;
-        }
-        let seconds = (now.0 - std::mem::replace(&mut self.stepped_ms, now.0)) as f64 / 1e3;
-        let kept = (-seconds / MEMORY_SECONDS).exp();
-        let step = |(share, stats): (Share, ShareStats)| {
-            let counts = [stats.hits, stats.misses, stats.near_misses, stats.evicted];
-            let (before, rates) = self
-                .by_name
-                .get(&share.name)
-                .copied()
-                .unwrap_or((counts, [0.0; 4]));
-            let rate = |event: usize| {
-                kept * rates[event]
-                    + (1.0 - kept) * counts[event].saturating_sub(before[event]) as f64 / seconds
-            };
-            (share.name, (counts, std::array::from_fn(rate)))
-        };
-        self.by_name = counted(process).into_iter().map(step).collect();
-    }
-}
-
 /// A share in the overview, of one node or of several.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -116,10 +78,7 @@ impl ShareLine {
                 share.bytes_max as u64,
                 stats.items,
             ],
-            rates: lock(&process.share_trends)
-                .by_name
-                .get(&share.name)
-                .map_or([0.0; 4], |&(_, rates)| rates),
+            rates: lock(&process.share_trends).rates(&share.name),
             name: share.name,
             prefixes: share.prefixes,
         };

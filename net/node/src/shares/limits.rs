@@ -7,7 +7,7 @@ use fulmar_engine::limits::SHARES_MAX;
 use fulmar_engine::{Eviction, Share};
 use fulmar_shard::{Bug, share_reserve_bytes};
 
-use super::rule::{ShareRule, shown};
+use crate::config::share_rule::{ShareRule, shown};
 
 /// At most so many percent of the limit are promised. The index and the buffers are common to all.
 const PROMISED_PERCENT: usize = 80;
@@ -21,19 +21,19 @@ pub(crate) struct Conditions {
     pub(crate) limit: usize,
     pub(crate) eviction: Eviction,
     /// The memory that no share can have, such as the index.
-    pub(super) common_bytes: usize,
+    pub(crate) common_bytes: usize,
 }
 
 /// The best that can be made of some rules. They can be in conflict after two nodes have accepted changes at once.
-pub(super) struct Limits {
-    pub(super) shares: Vec<Share>,
+pub(crate) struct Limits {
+    pub(crate) shares: Vec<Share>,
     /// What was not kept.
-    pub(super) conflicts: Vec<String>,
+    pub(crate) conflicts: Vec<String>,
 }
 
 impl Limits {
     /// Of two rules in conflict the earlier one wins.
-    pub(super) fn of<'r>(
+    pub(crate) fn of<'r>(
         rules: impl IntoIterator<Item = &'r ShareRule>,
         conditions: Conditions,
     ) -> Self {
@@ -60,7 +60,7 @@ impl Limits {
     }
 
     /// Whether all rules are kept.
-    pub(super) fn check(self) -> Result<(), String> {
+    pub(crate) fn check(self) -> Result<(), String> {
         self.conflicts.into_iter().next().map_or(Ok(()), Err)
     }
 

@@ -10,16 +10,16 @@
 
 use std::collections::BTreeMap;
 
-use super::ShareRule;
+use crate::config::share_rule::ShareRule;
 
 /// The most deleted shares that are remembered, so that an older record does not bring them back.
 const DELETED_MAX: usize = 1_000;
 
 /// When a rule was changed, by the wall clock, and by which node. Later is greater.
-pub(super) type Stamp = (u64, u64);
+pub(crate) type Stamp = (u64, u64);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Records {
+pub(crate) struct Records {
     configured: BTreeMap<String, ShareRule>,
     /// `None`: deleted.
     changes: BTreeMap<String, (Stamp, Option<ShareRule>)>,
@@ -27,7 +27,7 @@ pub(super) struct Records {
 
 impl Records {
     /// Those that hold, by name.
-    pub(super) fn rules(&self) -> impl Iterator<Item = &ShareRule> {
+    pub(crate) fn rules(&self) -> impl Iterator<Item = &ShareRule> {
         let mut all: BTreeMap<_, _> = self
             .configured
             .iter()
@@ -41,11 +41,11 @@ impl Records {
         all.into_values().flatten()
     }
 
-    pub(super) fn has_changes(&self) -> bool {
+    pub(crate) fn has_changes(&self) -> bool {
         !self.changes.is_empty()
     }
 
-    pub(super) fn change(&mut self, name: &str, rule: Option<ShareRule>, (unix_ms, node): Stamp) {
+    pub(crate) fn change(&mut self, name: &str, rule: Option<ShareRule>, (unix_ms, node): Stamp) {
         // Later than the record that it replaces, even if the clocks disagree.
         let earliest = self
             .changes
@@ -55,7 +55,7 @@ impl Records {
     }
 
     /// Takes the rules of the configuration. One that was edited overrides what commands have made of it. True if there is one.
-    pub(super) fn configure(&mut self, rules: &[ShareRule], stamp: Stamp) -> bool {
+    pub(crate) fn configure(&mut self, rules: &[ShareRule], stamp: Stamp) -> bool {
         let new: BTreeMap<_, _> = rules
             .iter()
             .map(|rule| (rule.name.clone(), rule.clone()))
@@ -71,7 +71,7 @@ impl Records {
     ///
     /// # Errors
     /// The number of the first line that can't be read. The others are taken all the same.
-    pub(super) fn merge(&mut self, text: &[u8]) -> Result<(), usize> {
+    pub(crate) fn merge(&mut self, text: &[u8]) -> Result<(), usize> {
         let mut result = Ok(());
         for (number, line) in (1..)
             .zip(String::from_utf8_lossy(text).lines())
@@ -124,7 +124,7 @@ impl Records {
         }
     }
 
-    pub(super) fn text_for_nodes(&self) -> String {
+    pub(crate) fn text_for_nodes(&self) -> String {
         let lines = self
             .changes
             .iter()
@@ -135,7 +135,7 @@ impl Records {
         lines.collect()
     }
 
-    pub(super) fn text_for_disk(&self) -> String {
+    pub(crate) fn text_for_disk(&self) -> String {
         self.configured
             .values()
             .map(|rule| format!("configured {rule}\n"))

@@ -142,6 +142,8 @@ impl Generator<'_> {
                 "tracking-table-max-keys",
                 "notify-keyspace-events",
             ],
+            "size" => &["10%", "2mb"],
+            "policy" => &["lru", "noeviction"],
             "setting" => &["0", "2", "KEA"],
             _ => panic!("no values are known for an argument named {name}"),
         };

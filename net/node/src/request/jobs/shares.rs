@@ -6,12 +6,12 @@ use fulmar_protocol::CommandError;
 
 use super::news::{SHARE_PROPOSED, SHARES};
 use super::overview::reply_json;
+use crate::config::share_rule::ShareRule;
 use crate::dispatch::fanout::Broadcast;
 use crate::dispatch::halt::{Attempt, Event};
 use crate::forward::forwards::Reply;
 use crate::forward::node_request::NodeRequest;
 use crate::request::{Client, Context, Job};
-use crate::shares::ShareRule;
 use crate::wire::form::ReplyForm;
 
 pub(super) const SET: CommandId = CommandId::named("share|set");
