@@ -343,8 +343,8 @@ def own_pages(context):
             link.ok("GET", f"k{i}")
             link.ok("GET", f"none{i}")
         # Other cores' counters may lag slightly.
-        wait_until(lambda: total(metrics(client), "hits") == 50
-                   and total(metrics(client), "misses") == 50, 10, "50 hits and 50 misses")
+        wait_until(lambda: total(metrics(client), "fulmar_hits") == 50
+                   and total(metrics(client), "fulmar_misses") == 50, 10, "50 hits and 50 misses")
         samples = metrics(client)
         context.note(f"{len(samples)} samples, {len({name for name, _ in samples})} names")
         for word in ("evict", "memory", "doorbell", "borrow", "command"):

@@ -26,6 +26,7 @@ BEFORE = {
     "layouts.md": {"cluster layout": "three_nodes"},
     "move-in.md": {"convert": "old_servers; three_nodes --layout whole --sentinel-port 26379"},
     "secure.md": {"openssl": "stop"},
+    "shares.md": {"SHARE SET shop": "fulmar serve"},
     "size.md": {"loadgen": "old_servers; fulmar serve"},
     "watch.md": {"prefixes": "fulmar serve"},
     "http.md": {"greeting": "fulmar serve; echo picture > logo.png"},

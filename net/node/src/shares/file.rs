@@ -43,7 +43,8 @@ impl RecordsFile {
             Ok(text) => records
                 .merge(&text)
                 .map_err(|line| format!("line {line} of {path} is damaged; mend or remove it"))?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            // A directory for snapshots that can't be used does not stop a server.
+Err(_) if host.modified(&self.path).is_none() => {}
             Err(error) => {
                 return Err(format!(
                     "cannot read {path}: {error}{}",
