@@ -46,6 +46,7 @@ fn config(shards: u16, cpus: Vec<usize>) -> Config {
         value_bytes_max: 64 << 20,
         eviction: Eviction::Lru,
         compression_exempt: Vec::new(),
+        flash: None,
         shares: Vec::new(),
         prefix_separators: Some(":".to_owned()),
         hot_key_rps: 0,

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use fulmar_cluster::ShardIndex;
 use fulmar_commands::table::CommandId;
+use fulmar_node::host::DiskIo;
 use fulmar_node::host::{
     Backend, BufferId, Clocks, Completion, ConnectionId, Operation, Socket, TIMERS, UserData,
     failure, timer_index,
@@ -208,6 +209,12 @@ impl Backend for MemoryBackend<'_> {
 
     fn watch(&mut self, _event_fd: RawFd) {
         unreachable!("there is no cluster");
+    }
+
+    fn start_disk_io(&mut self, _: RawFd, _: u64, _: DiskIo, _: u32) {}
+
+    fn take_disk_io(&mut self, _: usize) -> DiskIo {
+        unreachable!("it has no flash")
     }
 
     fn ring_doorbell(&mut self, _doorbell_fd: RawFd, _peer: u32) {}

@@ -7,6 +7,7 @@ mod cluster;
 pub(crate) mod defaults;
 mod error;
 mod file;
+mod flash;
 mod merge;
 mod parameters;
 mod password;
@@ -210,6 +211,17 @@ pub(crate) struct Settings {
         value_delimiter = ','
     )]
     compression_exempt: Option<Vec<String>>,
+    /// Directory on an SSD; cold strings of 512 bytes and more go there instead of being evicted
+    #[arg(long, value_name = "DIR", env = "FULMAR_FLASH_DIR")]
+    #[arg(value_parser = OsStringValueParser::new().map(PathBuf::from))]
+    #[serde(serialize_with = "file::path_text")]
+    flash_dir: Option<PathBuf>,
+    /// Size of the file in --flash-dir, such as 400GiB
+    #[arg(long, value_name = "SIZE", env = "FULMAR_FLASH_SIZE")]
+    flash_size: Option<Size>,
+    /// Write at most this much to flash in a second, on average; 0 means no limit [default: 0]
+    #[arg(long, value_name = "SIZE", env = "FULMAR_FLASH_WRITE_LIMIT")]
+    flash_write_limit: Option<Size>,
     /// Directory for a snapshot of all data, which is normally written when stopping and loaded when starting
     #[arg(long, value_name = "DIR", env = "FULMAR_SNAPSHOT_DIR")]
     #[arg(value_parser = OsStringValueParser::new().map(PathBuf::from))]

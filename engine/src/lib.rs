@@ -1,7 +1,7 @@
 //! Fulmar's storage engine: a single-owner cache of byte strings and collections, with exact LRU (or S3-FIFO) and TTL.
 //!
 //! It is one core's memory: no thread, no lock, no clock, no socket. `now` comes in as an argument. Of other caches it knows
-//! only a common [`Supply`] of memory, and the [`Usage`] of each share.
+//! only a common [`Supply`] of memory, the [`Usage`] of each share, and the [`flash::Log`].
 //!
 //! ```text
 //!           Key (bytes, range, hash)
@@ -46,6 +46,7 @@ mod compression;
 mod config;
 mod error;
 mod eviction;
+pub mod flash;
 mod ghost;
 mod index;
 mod item;

@@ -29,6 +29,12 @@ pub const COMPRESSED_BYTES: std::ops::RangeInclusive<usize> = 128..=16 * 1024;
 /// The string of a longer key stays plain. So compression always saves more than further extensions would take.
 pub const COMPRESSED_KEY_BYTES_MAX: usize = 1024;
 
+/// The lengths of the strings that go to flash.
+pub const FLASH_VALUE_BYTES: std::ops::RangeInclusive<usize> = 512..=1 << 20;
+
+/// The string of a longer key does not.
+pub const FLASH_KEY_BYTES_MAX: usize = 250;
+
 /// Longest dictionary: LZ4 reaches back no further.
 pub const DICTIONARY_BYTES_MAX: usize = 64 * 1024;
 

@@ -26,6 +26,8 @@ pub struct Evicted {
     pub key: Vec<u8>,
     /// Whether it had a TTL.
     pub has_deadline: bool,
+    /// Its string was on flash.
+    pub is_stub: bool,
 }
 
 /// The work since the last call.

@@ -98,6 +98,8 @@ pub struct ShareStats {
     pub near_misses: u64,
     /// See [`Stats::evicted`].
     pub evicted: u64,
+    /// The memory of the items that went to flash, if there are several shares.
+    pub demoted_bytes: u64,
 }
 
 impl ShareStats {
@@ -109,5 +111,6 @@ impl ShareStats {
         self.misses += other.misses;
         self.near_misses += other.near_misses;
         self.evicted += other.evicted;
+        self.demoted_bytes += other.demoted_bytes;
     }
 }

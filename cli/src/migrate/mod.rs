@@ -24,6 +24,7 @@ mod append_only;
 mod doubts;
 mod export;
 mod files;
+mod flash_file;
 mod follower;
 mod import;
 mod key_copy;

@@ -14,6 +14,7 @@ use fulmar_server::OpenedSnapshot;
 use fulmar_shard::snapshot::Contents;
 
 use super::files::Input;
+use super::flash_file::FlashFile;
 use super::loader::Loader;
 use super::progress::Progress;
 use super::{Done, Failure, unix_ms};
@@ -53,10 +54,23 @@ impl Snapshot {
         })
     }
 
-    fn copy_ranges(&self, ranges: &[Range], loader: &mut Loader<'_>) -> Done {
+    fn copy_ranges(&self, ranges: &[Range], loader: &mut Loader<'_>, progress: &Progress) -> Done {
         let (contents, summary) = (&self.contents, &self.contents.summary);
-        let passes_count =
-            (contents.bytes_count() / summary.streams.len() as u64).div_ceil(PASS_BYTES);
+        let (flash, mut lost_count) = (
+            summary
+                .flash
+                .and_then(|(id, _)| FlashFile::beside(&self.path, id)),
+            0,
+        );
+        let mut fetch = |location: &_| {
+            let string = flash.as_ref().and_then(|flash| flash.read(location));
+            lost_count += u64::from(string.is_none());
+            string
+        };
+        let bytes_count = contents
+            .bytes_count()
+            .saturating_add(flash.as_ref().map_or(0, |flash| flash.header.file_bytes));
+        let passes_count = (bytes_count / summary.streams.len() as u64).div_ceil(PASS_BYTES);
         let ranges_per_pass = ranges
             .len()
             .div_ceil(passes_count.try_into().unwrap_or(1))
@@ -64,11 +78,28 @@ impl Snapshot {
         for some in ranges.chunks(ranges_per_pass) {
             for blocks in contents.streams() {
                 let mut keys = Scratch::new(unix_ms(), summary.seeds).map_err(io::Error::other)?;
-                if keys.load(contents, blocks, |range| some.binary_search(&range).is_ok())? > 0 {
+                if keys.load(
+                    contents,
+                    blocks,
+                    |range| some.binary_search(&range).is_ok(),
+                    &mut fetch,
+                )? > 0
+                {
                     return Err(io::Error::other("some of its values can't be read").into());
                 }
                 loader.load_scratch(&keys)?;
             }
+        }
+        if lost_count > 0 {
+            let why = if flash.is_some() {
+                "their records are overwritten or damaged"
+            } else {
+                "its cache.flash, or a link to that, must lie beside it"
+            };
+            progress.leave_out_unnamed(format!(
+                "{lost_count} values of {} that were on flash: {why}",
+                self.path.display()
+            ));
         }
         Ok(())
     }
@@ -96,7 +127,7 @@ pub(super) fn copy(all: &mut [Snapshot], loader: &mut Loader<'_>, progress: &Pro
                         .is_some_and(|copies| copies.contains_key(&index))
             })
             .collect();
-        (snapshot.copy_ranges(&ranges, loader))
+        (snapshot.copy_ranges(&ranges, loader, progress))
             .map_err(|failure: Failure| failure.about(snapshot.path.display()))?;
     }
     Ok(())

@@ -36,6 +36,10 @@ pub(crate) enum SettingsError {
     NoUnixSocket,
     #[error("--snapshot-every and --snapshot-max-age need --snapshot-dir")]
     NoSnapshotDirectory,
+    #[error("--flash-size and --flash-write-limit need --flash-dir")]
+    NoFlashDirectory,
+    #[error("--flash-dir needs a --flash-size of at least {0}")]
+    FlashSize(Size),
     #[error("--shards {0}: must be from 1 to 1024")]
     ShardsCount(u16),
     #[error(

@@ -107,6 +107,7 @@ impl Settings {
             clients_max,
             cluster: settings.cluster_config()?,
             snapshots: settings.snapshot_config()?,
+            flash: settings.flash_config()?,
             dispatch: match settings.dispatch {
                 None | Some(DispatchMode::Borrow) => Dispatch::Borrow,
                 Some(DispatchMode::Message) => Dispatch::Message,

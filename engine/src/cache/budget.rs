@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! memory_bytes_max = resident pages, of items and of the index + what the index has beside them
-//!                    + wheel + field timers + age marks + ghost + page table + lease table + dictionaries + reserved bytes
+//!                    + wheel + field timers + age marks + ghost + page table + lease table + dictionaries + segments for flash + reserved bytes
 //! ```
 //! A few pages are kept free, for the index and for classes that have no item to evict: they take
 //! one at once, and others are emptied step by step until the reserve is whole again.
@@ -58,6 +58,9 @@ const PLENTY_FACTOR: usize = 4;
 const GIVEN_UP_BYTES_MAX: usize = 4 << 20;
 /// About the most that one call of [`Cache::reclaim_dead`] frees.
 const RECLAIMED_BYTES_MAX: usize = 16 << 20;
+
+/// Covers the pages that stubs take before their victims have freed any.
+const STUB_RESERVE_BYTES: usize = 2 * PAGE_BYTES;
 
 /// Free pages that may go back to the system.
 pub(super) struct Unneeded {
@@ -183,6 +186,10 @@ impl Cache {
             + self.leases.bytes()
             + self.field_timers.bytes()
             + self.compression.bytes
+            + self
+                .flash
+                .as_ref()
+                .map_or(0, |tier| tier.writer.bytes_max + STUB_RESERVE_BYTES)
     }
 
     /// What no share can have: these tables, the index, and both reserves.

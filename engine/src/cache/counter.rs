@@ -46,7 +46,7 @@ impl Cache {
 
 /// The number whose shortest decimal text this is, as Redis's `string2ll` reads it: no spaces, no
 /// plus sign, no leading zeros, no "-0".
-fn parse(text: &[u8]) -> Option<i64> {
+pub(super) fn parse(text: &[u8]) -> Option<i64> {
     let (is_negative, digits) = match text {
         [b'-', digits @ ..] => (true, digits),
         digits => (false, digits),

@@ -77,7 +77,7 @@ impl Cache {
         if meta.is_tree() {
             self.bury_tree(handle, meta);
         } else if meta.has(Meta::ENCODED) {
-            self.count_compressed(handle, -1);
+            self.count_encoded(handle, -1);
         }
         self.free_segments(handle, meta);
         self.slab.free(handle);

@@ -120,7 +120,9 @@ impl Measure {
         (count > 0 && can_lose_a_page(lists, slab, bin, count)).then(|| {
             let idle = idle_without_a_page(lists, slab, list);
             (
-                if is_of_kind {
+                if slab.spares_stubs_of(bin) {
+                    Rank(0)
+                } else if is_of_kind {
                     Rank::idle(idle * self.factor)
                 } else {
                     Rank::idle_of_other_kind(idle)
@@ -166,7 +168,7 @@ impl Needy {
             ListKind::First
         };
         let measure = Measure::of(lists, bin.share, near);
-        let idle_max = match may_lose(lists, bin, measure.kind) {
+        let idle_max = match may_lose(lists, bin, measure.kind) && !slab.spares_stubs_of(bin) {
             true => idle_with_a_page(lists, slab, ListId::new(bin, measure.kind)),
             false => 0,
         };

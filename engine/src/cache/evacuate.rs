@@ -61,13 +61,14 @@ impl Cache {
     pub(super) fn empty_at_once(&mut self, start: impl FnOnce(&mut Self) -> bool) -> bool {
         let given_up = self.stats.pages_given_up;
         let (items_count, had_dead) = (self.len(), self.has_dead_trees());
+        let demoted = self.flash_stats().demoted;
         let mut found = start(self);
         let had_dead = had_dead && found;
         while self.evacuation.is_some() && self.stats.pages_given_up == given_up {
             found = self.evacuate(EVACUATED_CHUNKS_MAX);
         }
         // If the rest of a page belongs to trees, another bin may still have one to give.
-        found || had_dead || self.len() < items_count
+        found || had_dead || self.len() < items_count || self.flash_stats().demoted > demoted
     }
 
     /// Starts to empty a page of the bin that the policy in `donor` names. If all pages that hold

@@ -84,7 +84,7 @@ impl Cache {
                 }
                 continue;
             }
-            if (bin.chunks_per_page() == 1 || self.may_have_young_victim(bin))
+            if (bin.chunks_per_page() == 1 || bin.has_stubs() || self.may_have_young_victim(bin))
                 && self.spare_victim(bin)
             {
                 continue;
@@ -130,7 +130,7 @@ impl Cache {
 
     /// Whether a page can be emptied to make up for one of the reserve. If not, the reserve is kept for the index
     /// and for items that are there already.
-    fn can_restore_reserve(&self) -> bool {
+    pub(super) fn can_restore_reserve(&self) -> bool {
         self.lists
             .only_queues()
             .is_some_and(|only| only != Queues::Parted)
@@ -173,7 +173,7 @@ impl Cache {
     pub(super) fn donor_for(&mut self, bin: Bin, candidates: Candidates) -> Option<Donor> {
         let (needy, evicted) = (
             Needy::new(&self.lists, &self.slab, candidates, bin),
-            self.stats.evicted,
+            self.victims_count(),
         );
         let is_recent =
             |at| bin.chunks_per_page() > 1 && evicted.wrapping_sub(at) < EVICTIONS_PER_SEARCH;
@@ -219,7 +219,16 @@ impl Cache {
         victim.is_some()
     }
 
+    /// Frees the chunks of a victim, whose string may go to flash.
+    #[inline]
     pub(super) fn evict(&mut self, handle: Handle) {
+        if self.flash.is_none() || !self.demote_victim(handle) {
+            self.discard(handle);
+        }
+    }
+
+    /// Removes an item, and counts it as evicted.
+    pub(super) fn discard(&mut self, handle: Handle) {
         let expired = self
             .deadline(handle)
             .is_some_and(|deadline| deadline <= self.latest);
@@ -233,6 +242,7 @@ impl Cache {
             probe::report_eviction(|| Evicted {
                 key: self.item(handle).key().to_vec(),
                 has_deadline: self.deadline(handle).is_some(),
+                is_stub: self.item(handle).stub().is_some(),
             });
             if self.is_divided() {
                 self.count_eviction(handle, hash);

@@ -57,6 +57,7 @@ impl Cache {
         self.long_reads.drop_idle(now);
         let has_more = self.return_unneeded()
             | self.remove_flushed(work_max)
+            | self.evict_overwritten(work_max)
             | (self.sort(work_max) || self.is_divided() && self.advance_shares(work_max));
         for _ in 0..work_max {
             match self.wheel.step(&mut self.slab, self.held_at.unwrap_or(now)) {
@@ -153,9 +154,16 @@ impl Cache {
         let value_len = Stored::new(&self.slab, handle, meta).len();
         let old = Layout::of(&self.slab, handle, meta);
         let extensions = self.extensions(deadline, attributes) | meta.0 & Meta::ENCODED;
-        if !meta.has(Meta::CHAIN)
-            && let Some((layout, class)) = Self::inline_layout(key, value_len, extensions)
-        {
+        let inline = match self.item(handle).stub() {
+            Some(_) if !self.may_lose(key, deadline.is_some()) && self.item(handle).is_ready() => {
+                return self.promote_with((key, handle), deadline, attributes);
+            }
+            Some(_) => Self::stub_layout(key, extensions),
+            None => {
+                Self::inline_layout(key, value_len, extensions).filter(|_| !meta.has(Meta::CHAIN))
+            }
+        };
+        if let Some((layout, class)) = inline {
             if !meta.has(Meta::LEASED) && self.slab.class_of(handle) == class {
                 let (from, to) = (old.value_at(), layout.value_at());
                 if meta.has(Meta::TTL) {
@@ -179,7 +187,7 @@ impl Cache {
                     value_len,
                 );
                 self.write_attributes(new, attributes);
-                self.count_compressed(new, 1);
+                self.count_encoded(new, 1);
                 result = self.publish(key, new, Some(handle), deadline).map(|()| new);
             }
             self.unpin_item(handle);

@@ -99,8 +99,10 @@ impl Cache {
             .map(|(_, handle)| handle)
             .chain(zombies)
             .map(|handle| self.item(handle));
+        let (stubs, others): (Vec<_>, Vec<_>) = items.partition(|item| item.stub().is_some());
+        assert_eq!(stubs.len() as u64, self.flash_stats().items, "stubs");
         let (mut count, mut saved_bytes) = (0, 0);
-        for item in items.filter(|item| item.envelope().is_some()) {
+        for item in others.iter().filter(|item| item.envelope().is_some()) {
             count += 1;
             saved_bytes += (item.value().to_vec().len() - item.stored().len()) as u64;
         }
@@ -143,7 +145,10 @@ impl Cache {
             "item is larger than its chunk"
         );
         if !meta.has(Meta::CHAIN) {
-            let class = ClassId::fitting(layout.bytes());
+            let class = match self.item(handle).stub() {
+                Some(_) => ClassId::fitting_stub(layout.bytes()),
+                None => ClassId::fitting(layout.bytes()),
+            };
             assert_eq!(
                 class,
                 Some(self.slab.class_of(handle)),

@@ -11,6 +11,7 @@ use hashbrown::HashTable;
 
 use crate::cache::Cache;
 use crate::compression::{Dictionary, block_of};
+use crate::flash::Fetch;
 use crate::item::{
     Extensions, ItemValue, Kind, Layout, Meta, SEGMENT_HEADER_BYTES, Stored, segment_after, within,
 };
@@ -26,6 +27,8 @@ pub struct Lease {
     parts: Vec<Span>,
     value_bytes: usize,
     compressed: Option<Box<Unpacking>>,
+    /// Keeps the string of a stub ready.
+    _fetched: Option<Arc<Fetch>>,
 }
 
 /// How the parts of a compressed string become the leased bytes.
@@ -153,12 +156,14 @@ fn spread(handle: Handle) -> u64 {
 }
 
 impl Cache {
-    /// Pins a key's live or hidden string and makes it the most recently used. Neither a hit nor a miss.
+    /// Pins a key's live or hidden string and makes it the most recently used. Neither a hit nor a miss. `None` if it is on flash.
     ///
     /// O(segments). Allocates the list of parts.
     pub fn lease(&mut self, key: &Key<'_>, now: Time) -> Option<Lease> {
         let handle = self.find_any(key, now)?;
-        self.item(handle).string()?;
+        self.item(handle)
+            .string()
+            .filter(|value| !value.is_on_flash())?;
         self.hold(key, now)
     }
 
@@ -169,8 +174,13 @@ impl Cache {
         self.touch_handle(handle);
         self.pin_item(handle);
         let meta = self.slab.meta(handle);
+        let fetched = self
+            .item(handle)
+            .stub()
+            .and_then(|stub| self.flash.as_mut()?.keep(stub));
         let value = self.item(handle).value();
         Some(Lease {
+            _fetched: fetched,
             handle,
             parts: self.spans(handle, meta),
             value_bytes: value.len(),

@@ -13,6 +13,7 @@
 //! | `chain` | long values streamed in |
 //! | `collections`, `editor` | hashes, sets, sorted sets and lists: as values of keys; their elements |
 //! | `compress` | strings stored in fewer bytes |
+//! | `flash` | strings that go to a disk, and come back |
 //! | `field_timers` | hashes whose fields expire |
 //! | `long_reads` | a large collection, read in steps |
 //! | `sweep` | all items in their order of use, read in steps |
@@ -42,6 +43,7 @@ mod evacuate;
 mod evict;
 mod expiry;
 mod field_timers;
+mod flash;
 mod flush;
 mod grow;
 mod idle;
@@ -82,6 +84,7 @@ use crate::collection::PackedBuffer;
 use crate::collection::tree::Trees;
 use crate::config::{ARENA_BYTES_MAX, Config, ConfigError};
 use crate::eviction::Eviction;
+use crate::flash::Tier;
 use crate::ghost::Ghost;
 use crate::index::{Index, Items};
 use crate::item::{Layout, Meta, key_of};
@@ -135,6 +138,7 @@ pub struct Cache {
     handle_generation: u64,
     uncommitted_count: usize,
     compression: compress::Compression,
+    flash: Option<Box<Tier>>,
     trees: Trees,
     long_reads: long_reads::LongReads,
     sweep: Option<Box<sweep::Sweep>>,
@@ -229,6 +233,7 @@ impl Cache {
             handle_generation: 0,
             uncommitted_count: 0,
             compression: compress::Compression::default(),
+            flash: None,
             trees: Trees::default(),
             long_reads: long_reads::LongReads::default(),
             sweep: None,
@@ -350,11 +355,13 @@ impl Cache {
         self.free_unused_dictionaries();
         self.resume_stalled();
         self.tick_shares();
+        self.flash.iter_mut().for_each(|tier| tier.tick());
     }
 
     /// Sets the counters of events to zero.
     pub fn reset_stats(&mut self) {
         self.stats.reset_events();
+        self.flash.iter_mut().for_each(|tier| tier.reset_stats());
         self.ledgers.iter_mut().for_each(shares::Ledger::reset);
     }
 
@@ -415,15 +422,17 @@ impl Cache {
         }
     }
 
-    /// The class of that list. An item is always in the best fitting class, so its header tells the class
+    /// The class of that list. A plain string is always in the best fitting class, so its header tells the class
     /// without a look at the page table.
     #[inline(always)]
     fn list_class_of(&self, handle: Handle, meta: Meta) -> ClassId {
-        if meta.has(Meta::CHAIN) {
-            ClassId::from_index(meta.value_field())
-        } else {
+        if !meta.has(Meta::CHAIN | Meta::ENCODED) {
             let layout = Layout::of(&self.slab, handle, meta);
             ClassId::fitting(layout.bytes()).expect("an item fits its chunk")
+        } else if meta.has(Meta::CHAIN) {
+            ClassId::from_index(meta.value_field())
+        } else {
+            self.slab.class_of(handle)
         }
     }
 }

@@ -310,7 +310,7 @@ impl Cache {
             &self.slab,
             (handle, meta),
             wheel_ms,
-            (hasher, &self.compression.decoders),
+            (hasher, &self.compression.decoders, &self.flash),
         )
     }
 

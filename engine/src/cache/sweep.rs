@@ -101,6 +101,7 @@ impl Cache {
             index,
             config,
             compression,
+            flash,
             ..
         } = self
         else {
@@ -113,7 +114,7 @@ impl Cache {
                     slab,
                     (handle, slab.meta(handle)),
                     wheel_ms,
-                    (&config.hasher, &compression.decoders),
+                    (&config.hasher, &compression.decoders, flash),
                 );
                 if sweep.set(handle, true) && item.is_kept(now) {
                     let (range, hash) = (config.range_of, |key| config.hasher.hash(key));

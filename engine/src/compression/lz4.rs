@@ -175,21 +175,28 @@ impl Drop for Streams {
 
 /// Whether these bytes can be compressed into `room` without a dictionary.
 pub fn shrinks_to(plain: &[u8], room: usize) -> bool {
+    compress_within(plain, room).is_some()
+}
+
+/// Their block, if so.
+pub(crate) fn compress_within(plain: &[u8], room: usize) -> Option<Vec<u8>> {
     let mut out = vec![0; room];
     let room = length(&out);
     // SAFETY: each buffer is passed with its length.
-    unsafe {
+    let len = unsafe {
         LZ4_compress_default(
             plain.as_ptr().cast(),
             out.as_mut_ptr().cast(),
             length(plain),
             room,
-        ) > 0
-    }
+        )
+    };
+    out.truncate(len.try_into().ok()?);
+    (len > 0).then_some(out)
 }
 
 /// Writes a block's string to the start of `out`, and returns its length; `None` if it is invalid or too long.
-pub(super) fn decompress(dictionary: &[u8], block: &[u8], out: &mut [u8]) -> Option<usize> {
+pub(crate) fn decompress(dictionary: &[u8], block: &[u8], out: &mut [u8]) -> Option<usize> {
     let room = length(out);
     // SAFETY: each buffer is passed with its length, and the library checks the block against these.
     unsafe {

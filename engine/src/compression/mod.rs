@@ -17,6 +17,7 @@ pub(crate) use decoders::{Decoder, Decoders, Slot};
 pub use dictionary::Dictionary;
 pub(crate) use envelope::{Envelope, block_of};
 pub use lz4::{Codebook, Compressor, Effort, shrinks_to};
+pub(crate) use lz4::{compress_within, decompress};
 
 /// A string in its compressed form.
 #[derive(Clone, Debug)]

@@ -3,7 +3,7 @@
 //! ```text
 //! bit   0 ..  7   item: key length; 255 = the length is in the long-key extension
 //! bit   8 .. 19   item: value length, or with CHAIN the slab class in whose list it is
-//! bit  20         item: ENCODED, a collection or a compressed string; with CHAIN and the class of nodes a tree
+//! bit  20         item: ENCODED, a collection, a compressed string or a stub; with CHAIN and the class of nodes a tree
 //! bit  21         item: in the class's main list (S3-FIFO)
 //! bit   0 .. 21   segment: bytes of payload
 //! bit  22 .. 23   kind: 0 free, 1 item, 2 segment, 3 zombie (laid out like an item)

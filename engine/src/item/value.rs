@@ -1,4 +1,4 @@
-//! A string as readers see it, compressed or not.
+//! A string as readers see it: plain, compressed, or fetched from flash.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -6,22 +6,30 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::compression::{Compressed, Decoder, Dictionary, Effort, Envelope, block_of};
+use crate::flash::{Stub, Tier};
 use crate::item::stored::{Parts, Stored};
 
 /// A string: one slice, or the parts of a long one. A compressed one is decompressed when its bytes are first asked for.
+/// Asking for them panics unless its item [is ready](crate::Item::is_ready).
 #[derive(Clone)]
 pub struct ItemValue<'a> {
     stored: Stored<'a>,
-    compressed: Option<(Envelope, &'a Decoder)>,
+    encoding: Option<Encoding<'a>>,
     plain: OnceCell<Box<[u8]>>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Encoding<'a> {
+    Compressed(Envelope, &'a Decoder),
+    OnFlash(&'a Tier),
 }
 
 impl<'a> ItemValue<'a> {
     #[inline(always)]
-    pub(super) fn new(stored: Stored<'a>, compressed: Option<(Envelope, &'a Decoder)>) -> Self {
+    pub(super) fn new(stored: Stored<'a>, encoding: Option<Encoding<'a>>) -> Self {
         Self {
             stored,
-            compressed,
+            encoding,
             plain: OnceCell::new(),
         }
     }
@@ -29,8 +37,11 @@ impl<'a> ItemValue<'a> {
     /// Bytes in the value.
     #[inline]
     pub fn len(&self) -> usize {
-        self.compressed
-            .map_or_else(|| self.stored.len(), |(envelope, _)| envelope.len())
+        match self.encoding {
+            None => self.stored.len(),
+            Some(Encoding::Compressed(envelope, _)) => envelope.len(),
+            Some(Encoding::OnFlash(_)) => stub_in(self.stored.inline).len,
+        }
     }
 
     /// Whether it is the empty value.
@@ -39,28 +50,34 @@ impl<'a> ItemValue<'a> {
         self.len() == 0
     }
 
+    /// Whether its item is a stub.
+    #[inline]
+    pub fn is_on_flash(&self) -> bool {
+        matches!(self.encoding, Some(Encoding::OnFlash(_)))
+    }
+
     /// The whole value, if it lies in one piece: always below a few KiB.
     #[inline]
     pub fn as_slice(&self) -> Option<&[u8]> {
         self.stored
             .inline
-            .map(|bytes| self.compressed.map_or(bytes, |_| self.decompressed()))
+            .map(|bytes| self.encoding.map_or(bytes, |_| self.decoded()))
     }
 
     /// The value piece by piece, in order; no piece is empty.
     #[inline]
     pub fn parts(&self) -> Parts<'_> {
-        match self.compressed {
+        match self.encoding {
             None => self.stored.parts(),
-            Some(_) => self.stored.with(self.decompressed()),
+            Some(_) => self.stored.with(self.decoded()),
         }
     }
 
     /// Lends the same pieces, which needs no allocation.
     #[inline]
     pub fn with_parts<R>(&self, read: impl FnOnce(Parts<'_>) -> R) -> R {
-        match self.compressed {
-            None => read(self.stored.parts()),
+        match self.envelope() {
+            None => read(self.parts()),
             Some((envelope, decoder)) => decoder.read(&self.block(), envelope.len(), |plain| {
                 read(self.stored.with(plain))
             }),
@@ -85,16 +102,17 @@ impl<'a> ItemValue<'a> {
         bytes
     }
 
-    /// By how much compression has shortened it.
+    /// By how much compression has shortened it in memory.
     #[inline]
     pub fn saved_bytes(&self) -> usize {
-        self.len() - self.stored.len()
+        self.envelope()
+            .map_or(0, |(envelope, _)| envelope.len() - self.stored.len())
     }
 
     /// Its compressed form, if it is stored so.
     #[inline]
     pub fn compressed(&self) -> Option<Compressed<'a>> {
-        self.compressed.map(|(envelope, decoder)| Compressed {
+        self.envelope().map(|(envelope, decoder)| Compressed {
             dictionary: Cow::Borrowed(&decoder.dictionary),
             effort: envelope.tried.map_or(Effort::Fast, |_| Effort::Thorough),
             len: envelope.len(),
@@ -103,7 +121,15 @@ impl<'a> ItemValue<'a> {
     }
 
     pub(crate) fn dictionary(&self) -> Option<&'a Arc<Dictionary>> {
-        self.compressed.map(|(_, decoder)| &decoder.dictionary)
+        self.envelope().map(|(_, decoder)| &decoder.dictionary)
+    }
+
+    #[inline(always)]
+    fn envelope(&self) -> Option<(Envelope, &'a Decoder)> {
+        match self.encoding? {
+            Encoding::Compressed(envelope, decoder) => Some((envelope, decoder)),
+            Encoding::OnFlash(_) => None,
+        }
     }
 
     fn block(&self) -> Cow<'a, [u8]> {
@@ -111,7 +137,21 @@ impl<'a> ItemValue<'a> {
     }
 
     #[cold]
-    fn decompressed(&self) -> &[u8] {
-        self.plain.get_or_init(|| self.to_vec().into())
+    fn decoded(&self) -> &[u8] {
+        let (Some(Encoding::OnFlash(tier)), None) = (self.encoding, self.plain.get()) else {
+            return self.plain.get_or_init(|| self.to_vec().into());
+        };
+        match tier
+            .value(stub_in(self.stored.inline))
+            .expect("it was fetched")
+        {
+            Cow::Borrowed(plain) => plain,
+            Cow::Owned(plain) => self.plain.get_or_init(|| plain.into()),
+        }
     }
+}
+
+#[cold]
+fn stub_in(inline: Option<&[u8]>) -> Stub {
+    inline.and_then(Stub::decode).expect("it is on flash")
 }

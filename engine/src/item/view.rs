@@ -6,8 +6,10 @@ use crate::attributes::Attributes;
 use crate::collection::tree::Tree;
 use crate::collection::{Collection, Packed};
 use crate::compression::{Decoders, Envelope};
+use crate::flash::{Availability, Location, Stub, Tier};
 use crate::item::header::Meta;
 use crate::item::layout::{Extensions, Layout};
+use crate::item::value::Encoding;
 use crate::item::{ItemValue, Stored};
 use crate::key::KeyHasher;
 use crate::slab::{Handle, Slab};
@@ -22,6 +24,7 @@ pub struct Item<'a> {
     wheel_ms: u64,
     hasher: &'a KeyHasher,
     decoders: &'a Decoders,
+    flash: &'a Option<Box<Tier>>,
 }
 
 impl<'a> Item<'a> {
@@ -34,7 +37,7 @@ impl<'a> Item<'a> {
         slab: &'a Slab,
         (handle, meta): (Handle, Meta),
         wheel_ms: u64,
-        (hasher, decoders): (&'a KeyHasher, &'a Decoders),
+        (hasher, decoders, flash): (&'a KeyHasher, &'a Decoders, &'a Option<Box<Tier>>),
     ) -> Self {
         Self {
             slab,
@@ -43,6 +46,7 @@ impl<'a> Item<'a> {
             wheel_ms,
             hasher,
             decoders,
+            flash,
         }
     }
 
@@ -61,17 +65,43 @@ impl<'a> Item<'a> {
     /// Its value, which means nothing if it is a collection.
     #[inline(always)]
     pub fn value(&self) -> ItemValue<'a> {
-        ItemValue::new(
-            self.stored(),
-            self.envelope()
-                .map(|envelope| (envelope, &self.decoders[envelope.slot])),
-        )
+        let encoding = self.meta.has(Meta::ENCODED).then(|| match self.envelope() {
+            Some(envelope) => Some(Encoding::Compressed(
+                envelope,
+                &self.decoders[envelope.slot],
+            )),
+            None => Some(Encoding::OnFlash(
+                self.flash.as_deref().filter(|_| self.stub().is_some())?,
+            )),
+        });
+        ItemValue::new(self.stored(), encoding.flatten())
     }
 
     /// Whether its value is a string.
     #[inline(always)]
     pub fn is_string(&self) -> bool {
-        !self.meta.has(Meta::ENCODED) || self.envelope().is_some()
+        !self.meta.has(Meta::ENCODED) || self.envelope().is_some() || self.stub().is_some()
+    }
+
+    /// False if its string is on flash, and has to be fetched before it is read.
+    #[inline]
+    pub fn is_ready(&self) -> bool {
+        self.stub()
+            .zip(self.flash.as_ref())
+            .is_none_or(|(stub, tier)| tier.availability(stub) == Some(Availability::Ready))
+    }
+
+    /// Where its string is, if that is on flash.
+    #[inline]
+    pub fn location(&self) -> Option<Location> {
+        Some(self.flash.as_ref()?.location_of(self.stub()?))
+    }
+
+    #[inline(always)]
+    pub(crate) fn stub(&self) -> Option<Stub> {
+        self.meta
+            .has(Meta::ENCODED)
+            .then(|| stub_at(self.slab, self.handle, self.meta))?
     }
 
     /// Its value, if that is a string.
@@ -113,7 +143,7 @@ impl<'a> Item<'a> {
             .meta
             .has(Meta::ENCODED)
             .then(|| self.stored().inline)??;
-        (!Envelope::is_tag(bytes[0])).then_some(Packed(bytes))
+        (!Envelope::is_tag(bytes[0]) && !Stub::is_tag(bytes[0])).then_some(Packed(bytes))
     }
 
     /// When it expires, if ever.
@@ -163,4 +193,9 @@ impl<'a> Item<'a> {
 #[inline(never)]
 fn envelope_at(slab: &Slab, handle: Handle, meta: Meta) -> Option<Envelope> {
     Envelope::decode(Stored::new(slab, handle, meta).parts().next()?)
+}
+
+#[inline(never)]
+fn stub_at(slab: &Slab, handle: Handle, meta: Meta) -> Option<Stub> {
+    Stub::decode(Stored::new(slab, handle, meta).inline?)
 }

@@ -16,7 +16,7 @@ impl Lists {
             0,
             self.idle_without_a_page(slab, Bin::new(share, ClassId::NODE)),
         );
-        for bin in slab.bins_of(share) {
+        for bin in slab.bins_of(share).filter(|bin| !bin.has_stubs()) {
             // A bin without items holds segments of long values, whose items are in another bin's list:
             // it counts as old as the bin before it, or as the trees.
             let inherited = idle.max(idle_of_trees.unwrap_or(0));

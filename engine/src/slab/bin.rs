@@ -39,9 +39,27 @@ impl Bin {
     pub(crate) fn has_nodes(self) -> bool {
         self.class == ClassId::NODE
     }
+
+    #[inline(always)]
+    pub(crate) fn has_stubs(self) -> bool {
+        self.class > ClassId::NODE
+    }
 }
 
 impl Slab {
+    /// Whether stubs have more than half of a share's pages. Up to that they keep them, although they are the oldest items.
+    pub(crate) fn has_many_stubs(&self, share: ShareId) -> bool {
+        2 * ClassId::of_stubs()
+            .map(|class| self.owned_count(Bin::new(share, class)))
+            .sum::<usize>()
+            > self.pages_of(share)
+    }
+
+    #[inline]
+    pub(crate) fn spares_stubs_of(&self, bin: Bin) -> bool {
+        bin.has_stubs() && !self.has_many_stubs(bin.share)
+    }
+
     /// The bins of a share that have pages.
     pub(crate) fn bins_of(&self, share: ShareId) -> impl Iterator<Item = Bin> {
         let has_pages = self.pages_of(share) > 0;

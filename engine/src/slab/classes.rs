@@ -2,7 +2,8 @@
 //!
 //! 8-byte steps up to 128 B, then 16 per doubling up to 4 KiB; above that only what long keys and segments of
 //! long values use. Above a few hundred bytes, each size is the largest with which the same number of chunks
-//! fits a page, so that little is left at a page's end. The nodes of trees have a class of their own, the last.
+//! fits a page, so that little is left at a page's end. The nodes of trees have a class of their own behind these, and
+//! the stubs of strings on flash have the last ones.
 
 use crate::limits::{INLINE_ITEM_BYTES_MAX, NODE_BYTES, PAGE_BYTES};
 
@@ -18,6 +19,11 @@ const STEPS_PER_DOUBLING: usize = 16;
 const STEPPED_BYTES_MAX: usize = 1024;
 /// Classes above the inline limit.
 const LARGE_SIZES: [usize; 4] = [8192, 16_384, 21_840, PAGE_BYTES];
+
+const STUB_SIZES: [u32; 21] = [
+    48, 56, 64, 72, 80, 88, 96, 104, 112, 120, 128, 144, 160, 176, 192, 208, 224, 248, 272, 296,
+    328,
+];
 
 const TABLE: (usize, [u32; 128]) = build_sizes();
 const SIZES_COUNT: usize = TABLE.0;
@@ -48,7 +54,15 @@ impl ClassId {
     pub(crate) const SEGMENT_LARGE: Self = Self::fitting_const(PAGE_BYTES);
     /// The nodes of trees. Its lists have the items of all trees.
     #[expect(clippy::cast_possible_truncation, reason = "there are few classes")]
-    pub(crate) const NODE: Self = Self(CLASSES_COUNT as u8 - 1);
+    pub(crate) const NODE: Self = Self((CLASSES_COUNT - STUB_SIZES.len()) as u8 - 1);
+
+    pub(crate) fn of_stubs() -> impl Iterator<Item = Self> {
+        (Self::NODE.index() + 1..CLASSES_COUNT).map(Self::from_index)
+    }
+
+    pub(crate) fn fitting_stub(bytes: usize) -> Option<Self> {
+        Self::of_stubs().find(|class| class.chunk_bytes() >= bytes)
+    }
 
     /// The smallest class whose chunks hold `bytes`; `None` above a page.
     #[inline]
@@ -93,7 +107,7 @@ impl ClassId {
         Self(index as u8)
     }
 
-    /// All classes: smallest first, and then that of nodes.
+    /// All classes: smallest first, and then those of nodes and stubs.
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         (0..CLASSES_COUNT).map(Self::from_index)
     }
@@ -152,7 +166,12 @@ const fn build_sizes() -> (usize, [u32; 128]) {
         large += 1;
     }
     sizes[count] = NODE_BYTES as u32;
-    (count + 1, sizes)
+    let mut stub = 0;
+    while stub < STUB_SIZES.len() {
+        sizes[count + 1 + stub] = STUB_SIZES[stub];
+        stub += 1;
+    }
+    (count + 1 + stub, sizes)
 }
 
 const fn trim_sizes() -> [u32; SIZES_COUNT] {
@@ -212,7 +231,7 @@ mod tests {
                 PAGE_BYTES - used <= PAGE_BYTES / 64,
                 "page tail of {class:?}"
             );
-            if class.chunk_bytes() > 128 && class != ClassId::NODE {
+            if class.chunk_bytes() > 128 && class < ClassId::NODE {
                 let below = ClassId::from_index(class.index() - 1).chunk_bytes();
                 let waste = class.chunk_bytes() - below - 1;
                 assert!(

@@ -138,6 +138,16 @@ impl Slab {
         Some(self.allocate_in(page, bin))
     }
 
+    /// As `allocate_reserved`, but even above the limit. The caller is about to free more than that.
+    pub(crate) fn allocate_beyond(&mut self, bin: Bin) -> Option<Handle> {
+        let resident_max = self.resident_max();
+        self.pages
+            .set_resident_max(resident_max.max(self.in_use_count() + 1));
+        let page = self.pages.take_reserved(bin);
+        self.pages.set_resident_max(resident_max);
+        Some(self.allocate_in(page?, bin))
+    }
+
     /// As `allocate_reserved`, but only if half of the reserve is left. The caller has another page emptied
     /// to refill it.
     pub(crate) fn allocate_ahead(&mut self, bin: Bin) -> Option<Handle> {

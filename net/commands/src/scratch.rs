@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use fulmar_cluster::{HomeTable, RANGES_COUNT, Range};
+use fulmar_engine::flash::Location;
 use fulmar_engine::limits::{DATABASES_COUNT_MAX, VALUE_BYTES_MAX};
 use fulmar_engine::{Cache, Config, Eviction, KeyHasher};
 use fulmar_protocol::command::Argv;
@@ -90,6 +91,7 @@ impl Scratch {
     }
 
     /// Loads the wanted ranges from one stream of a snapshot. Returns the number of items that did not fit.
+    /// `fetch` reads a string from flash.
     ///
     /// # Errors
     /// The file is damaged.
@@ -98,6 +100,7 @@ impl Scratch {
         contents: &Contents,
         mut blocks: Blocks,
         is_wanted: impl Fn(Range) -> bool,
+        mut fetch: impl FnMut(&Location) -> Option<Vec<u8>>,
     ) -> Result<u64, Damage> {
         let (stream, mut block) = (&contents.summary.streams[blocks.stream()], Vec::new());
         while blocks.next(contents, &mut block)? {
@@ -105,7 +108,14 @@ impl Scratch {
                 .place(&block, &self.placement())
                 .ok_or_else(|| Damage::At(blocks.offset()))?;
             records.retain(|record| Range::from_index(record.range()).is_some_and(&is_wanted));
-            self.shard.load(&records, self.now);
+            for some in
+                records.chunk_by(|one, next| one.location().or_else(|| next.location()).is_none())
+            {
+                match some[0].location().and_then(|location| fetch(&location)) {
+                    Some(string) => self.shard.load(&[some[0].with_string(&string)], self.now),
+                    None => self.shard.load(some, self.now),
+                }
+            }
         }
         Ok(self
             .shard

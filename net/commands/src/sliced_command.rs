@@ -4,6 +4,7 @@
 //! Other commands can be executed between two slices: each slice is atomic, the whole command is not. Inside
 //! a transaction commands are not sliced.
 
+use fulmar_protocol::CommandError;
 use fulmar_protocol::command::{Argv, glob};
 use fulmar_shard::{
     Digests, KeyList, Keyspace, Now, Placement, ShardIndex, ShardMask, ShardSet, ValueSink,
@@ -138,6 +139,13 @@ impl SlicedCommand {
             }
             Work::Digests(digests) => digests.step(shards, now, reply),
         }
+    }
+
+    /// Replies with an error for each key of the next slice; true after the last one.
+    pub fn refuse_slice(&mut self, error: &CommandError, reply: &mut dyn ValueSink) -> bool {
+        slice(&self.args, self.done).for_each(|_| reply.error(error));
+        self.done += SLICE_KEYS;
+        self.done >= self.args.count()
     }
 
     fn step_in_keys(

@@ -67,6 +67,11 @@ pub trait Replay<Shards> {
         reply: &mut dyn ValueSink,
     ) -> Outcome;
 
+    /// Is called before a queued command on data is executed.
+    fn prepare(&mut self, spec: &CommandSpec, args: &[&[u8]], shards: &mut Shards) {
+        let _ = (spec, args, shards);
+    }
+
     /// Is called after a queued command on data was executed, while its shards are still held.
     fn note_executed(&mut self, spec: &CommandSpec, args: &[&[u8]]) {
         let _ = (spec, args);
@@ -663,6 +668,7 @@ impl Transaction {
                     Err(error) => fail(&error, reply),
                 },
                 (Ok(()), _) => {
+                    replay.prepare(queued.spec, &args, shards);
                     let mut outcome = execute(queued.spec, &argv, chains, shards, now, reply);
                     if outcome == Outcome::TakesLong {
                         let may = self.queue.commands[self.executed_count..]

@@ -79,6 +79,7 @@ impl Store {
         let (block, stream) = self.shard.finish_saving(self.now);
         self.shard.end_saving();
         let summary = Summary {
+            flash: None,
             format: Format::Compressed,
             unix_ms: self.now.unix_ms.cast_unsigned(),
             occasion: Occasion::Stop,

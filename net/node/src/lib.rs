@@ -20,6 +20,7 @@
 //! cluster           | the topology as all threads see it
 //! script  snapshots | known scripts and their interpreters; the state of saving and loading
 //! link  shards      | connections between nodes; tokens, and batches between cores
+//! flash             | the flash file, and each core's reads and writes
 //! stats             | counters and the slow log
 //! users  shares     | users and the rules of shares, and where they are saved
 //! config            | settings
@@ -40,6 +41,7 @@ mod control;
 mod core;
 mod cuts;
 mod dispatch;
+mod flash;
 mod forward;
 pub mod host;
 mod link;
@@ -60,6 +62,7 @@ mod stats;
 pub mod status {
     pub use crate::cluster::map::endpoint::{Endpoint, MapPorts, MemberPorts, MemberView};
     pub use crate::cluster::map::view::{ClusterStatus, ClusterView};
+    pub use crate::flash::DiskCounts;
     pub use crate::push::pubsub::ChannelCounts;
     pub use crate::push::tracking::TrackingCounts;
     pub use crate::report::facts::{ClusterCounts, NodeStats};
@@ -82,6 +85,7 @@ pub use self::config::buffer_limit::BufferLimit;
 pub use self::config::change::{ConfigChange, TlsFile};
 pub use self::config::cluster::{ClusterConfig, Minority};
 pub use self::config::endpoint::{Endpoint, NoEndpoint};
+pub use self::config::flash::{FLASH_FILE, FlashConfig};
 pub use self::config::log_level::LogLevel;
 pub use self::config::policy_names::eviction_named;
 pub use self::config::share_rule::ShareRule;

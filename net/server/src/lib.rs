@@ -22,14 +22,14 @@ pub use fulmar_cluster::replication::Unsaved;
 pub use fulmar_cluster::topology::ZONE_BYTES_MAX;
 pub use fulmar_cluster::{FormatLevel, Zone};
 pub use fulmar_commands::acl::Password;
-pub use fulmar_engine::{ARENA_BYTES_MAX, DATABASES_COUNT_MAX, Eviction};
+pub use fulmar_engine::{ARENA_BYTES_MAX, DATABASES_COUNT_MAX, Eviction, flash};
 pub use fulmar_node::{
     AuthClients, Bind, BindAddress, BindError, BootError, ClusterConfig, Config, Dispatch,
     Endpoint, HOT_COPY_MS_MAX, Io, Log, MemcachedConfig, Minority, NoEndpoint, SHARD_BYTES_MIN,
     ServerCheck, SnapshotConfig, TlsClient, TlsConfig, TlsError, TlsNodes, Tuner, UnixSocket,
     UserField,
 };
-pub use fulmar_node::{ConfigChange, LogLevel, ShareRule, eviction_named};
+pub use fulmar_node::{ConfigChange, FLASH_FILE, FlashConfig, LogLevel, ShareRule, eviction_named};
 pub use fulmar_protocol::command::number::memory_bytes;
 pub use io::unix_socket::UnixSocketError;
 pub use start::prepare::ClusterStartError;

@@ -1,7 +1,8 @@
 //! The operating system as the host of a node.
 
+use std::fs::File;
 use std::io;
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Condvar, Mutex, OnceLock, PoisonError};
 use std::thread;
 
 use fulmar_node::host::{Host, Machine, ProcessFacts};
@@ -17,6 +18,7 @@ pub struct System {
     /// Those of all cores.
     cpus: Vec<usize>,
     pub(crate) snapshot_thread: SnapshotThread,
+    pub(crate) flash_file: OnceLock<File>,
     is_stopping: Mutex<bool>,
     stopping: Condvar,
 }

@@ -44,6 +44,7 @@ impl Running {
             return_after_ms: None,
             eviction: Eviction::Lru,
             compression_exempt: Vec::new(),
+            flash: None,
             shares: Vec::new(),
             prefix_separators: Some(":".to_owned()),
             hot_key_rps: 1_000,

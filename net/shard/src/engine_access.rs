@@ -42,6 +42,22 @@ impl Shard {
         self.cache.populate_by(populator);
     }
 
+    /// See [`Cache::trim_flash`].
+    #[inline]
+    pub fn trim_flash(&mut self) {
+        self.cache.trim_flash();
+    }
+
+    /// See [`Cache::demote_now`].
+    pub fn demote_now(&mut self, key: &crate::Key<'_>) -> bool {
+        self.cache.demote_now(key)
+    }
+
+    /// See [`Cache::flush_flash`].
+    pub fn flush_flash(&mut self) -> bool {
+        self.cache.flush_flash()
+    }
+
     /// See [`Cache::release`].
     pub fn release(&mut self, lease: Lease) {
         self.cache.release(lease);

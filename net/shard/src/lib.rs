@@ -19,6 +19,7 @@ mod delayed_flush;
 mod digests;
 mod engine_access;
 mod field_expiry;
+mod flash;
 mod hot_keys;
 mod key_events;
 mod keyspace;
@@ -51,6 +52,7 @@ pub use compression::{Demand, Learner, Lesson};
 pub use databases::Databases;
 pub use delayed_flush::DelayedFlush;
 pub use digests::{Digests, parse_ranges};
+pub use flash::{Fetched, Flash, Reader, Stubs};
 pub use fulmar_cluster::ShardIndex;
 pub use fulmar_engine::{
     Attributes, Collection, CollectionType, Database, Direction, Element, Expiry, FieldDeadline,

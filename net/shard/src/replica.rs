@@ -4,6 +4,7 @@
 //! as primaries are applied through [`ShardStore`].
 
 mod absent_keys;
+mod fetches;
 mod held_writes;
 mod names;
 mod old_values;
@@ -19,6 +20,7 @@ use fulmar_engine::{Cache, Item, Key, KeyHasher};
 use old_values::OldValues;
 use pieces::Arriving;
 use pins::Pins;
+use std::cell::RefCell;
 
 use crate::{Change, Effect, Now, Shard};
 
@@ -50,6 +52,7 @@ pub(crate) struct Replica {
     command_bytes: usize,
     /// Where the last large write ends in the log.
     last_large_write: LogOffset,
+    has_lost_values: bool,
 }
 
 impl Replica {
@@ -98,6 +101,10 @@ impl Replica {
             }
             Effect::Short => self.replication.log_change(range, bytes, time).and(None),
             Effect::Whole | Effect::Edited(None, _) => {
+                // A string that was fetched stays until it is sent, so that it goes with the rest of its transaction.
+                if cache.has_stub(key) && self.replication.followers().next().is_some() {
+                    cache.want_value(key, now.time);
+                }
                 self.command_bytes += cache
                     .peek_any(key, now.time)
                     .map_or(0, |item| bytes_to_send(&item));
@@ -142,6 +149,7 @@ impl Shard {
             last_logged: None,
             command_bytes: 0,
             last_large_write: LogOffset(0),
+            has_lost_values: false,
         }));
     }
 
@@ -186,15 +194,20 @@ impl Shard {
             names,
             time: now.time,
             late_ms: 0,
+            wishes: RefCell::default(),
         };
         // Where nothing can be evicted, an excess would come out of the minimums.
         let can_evict = store.budget.is_none_or(|budget| !budget.keeps_items());
         let exceeded = store.cache.exceed_maximums(can_evict);
         let result = act(replication, &mut store);
+        let wishes = store.wishes.into_inner();
         cache.exceed_maximums(exceeded);
         pins.release_unused(cache);
         if !old_values.is_empty() {
             old_values.trim(replication, budget.as_ref());
+        }
+        if !wishes.is_empty() {
+            self.fetch_for_followers(wishes, now);
         }
         self.charge_receipts();
         Some(result)

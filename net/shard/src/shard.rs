@@ -239,6 +239,8 @@ impl Shard {
     pub fn stats(&self, now: Now) -> ShardStats {
         ShardStats {
             engine: self.cache.stats(),
+            flash: self.cache.flash_stats(),
+            protected_on_flash: self.cache.protected_stubs_count(),
             eviction: self.cache.eviction(),
             shares: self
                 .cache
@@ -366,6 +368,7 @@ impl Shard {
         }
         self.drop_idle_transfers(now.time);
         self.cache.tick(now.time);
+        self.rescue_protected(now.time);
         self.reservations.tick();
         self.replica
             .iter_mut()

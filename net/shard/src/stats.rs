@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use fulmar_engine::flash::FlashStats;
 use fulmar_engine::{ShareStats, Stats};
 
 use crate::{HotKey, MemcachedCounts, ReplicationStats};
@@ -38,6 +39,10 @@ pub struct ShardStats {
     pub changes_count: u64,
     /// Its replication's statistics.
     pub replication: ReplicationStats,
+    /// Its strings on flash.
+    pub flash: FlashStats,
+    /// Those of them that may no longer be evicted.
+    pub protected_on_flash: usize,
     /// Its hot keys, in no order.
     pub hot_keys: Vec<HotKey>,
     /// The outcomes of memcached's commands.
@@ -54,6 +59,8 @@ impl ShardStats {
     pub fn add(&mut self, other: &Self) {
         add_engine(&mut self.engine, &other.engine);
         self.eviction = other.eviction;
+        self.flash.add(&other.flash);
+        self.protected_on_flash += other.protected_on_flash;
         for (name, more) in &other.shares {
             self.shares.entry(name.clone()).or_default().add(more);
         }

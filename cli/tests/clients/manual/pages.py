@@ -93,11 +93,11 @@ def metrics_page(text):
 
 @check(timeout=90, **ONCE)
 def metrics(context):
-    """The page has what a node shows that has snapshots, followers, a detour, traffic and a hot key."""
+    """The page has what a node shows that has snapshots, flash, followers, a detour, traffic and a hot key."""
     network, page = Network(), ROOT / "docs/reference/metrics.md"
     with Cluster(context, 3, network=network, start=False, hot_key_rps=20) as cluster:
         node = cluster.nodes[0]
-        node.flags["snapshot_dir"] = node.directory
+        node.flags.update(snapshot_dir=node.directory, flash_dir=node.directory, flash_size="16MiB")
         cluster.start()
         own, far, texts = cluster.key_of(node), cluster.key_of(cluster.nodes[2]), []
         network.lose(0, 2)

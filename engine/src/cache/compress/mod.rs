@@ -90,9 +90,9 @@ impl Item<'_> {
     /// Whether it is a string of a length that may be compressed.
     pub fn is_compressible(&self) -> bool {
         self.key().len() <= COMPRESSED_KEY_BYTES_MAX
-            && self
-                .string()
-                .is_some_and(|value| COMPRESSED_BYTES.contains(&value.len()))
+            && self.string().is_some_and(|value| {
+                !value.is_on_flash() && COMPRESSED_BYTES.contains(&value.len())
+            })
     }
 }
 
@@ -237,7 +237,9 @@ impl Cache {
 
     /// Makes a key's string plain if there is room, and the most recently used if it was not plain.
     pub fn decompress(&mut self, key: &Key<'_>) {
-        if let Some(handle) = self.find(key)
+        if let Some(handle) = self
+            .find(key)
+            .filter(|&handle| self.item(handle).envelope().is_some())
             && let Some(plain) = self.expand(handle)
             && self
                 .replace_stored((key, handle), Form::Plain(&plain), None)
@@ -247,11 +249,14 @@ impl Cache {
         }
     }
 
-    /// The string of an item, if that is compressed.
+    /// The string of an item, if that is compressed or on flash.
     pub(super) fn expand(&self, handle: Handle) -> Option<Vec<u8>> {
-        self.item(handle)
-            .envelope()
-            .map(|_| self.item(handle).value().to_vec())
+        Some(
+            self.item(handle)
+                .string()
+                .filter(|_| self.slab.meta(handle).has(Meta::ENCODED))?
+                .to_vec(),
+        )
     }
 
     fn slot_for(&mut self, dictionary: &Arc<Dictionary>) -> Option<Slot> {
@@ -261,14 +266,16 @@ impl Cache {
             .or_else(|| decoders.add(dictionary))
     }
 
-    /// Counts an item's chunks, which were just filled (`sign` 1) or are about to be freed (-1), if it is compressed.
-    pub(super) fn count_compressed(&mut self, handle: Handle, sign: isize) {
+    /// Counts an item's chunks, which were just filled (`sign` 1) or are about to be freed (-1), if it is compressed or a stub.
+    pub(super) fn count_encoded(&mut self, handle: Handle, sign: isize) {
         let item = self.item(handle);
         if let Some(envelope) = item.envelope() {
             let stored_bytes = item.stored().len();
             self.compression
                 .decoders
                 .count(envelope, stored_bytes, sign);
+        } else if let Some((stub, tier)) = item.stub().zip(self.flash.as_mut()) {
+            tier.count(stub, sign);
         }
     }
 
@@ -281,8 +288,9 @@ impl Cache {
     /// To be called after a flush, which only zombies outlive.
     pub(super) fn forget_compressed(&mut self) {
         self.compression.decoders.forget_items();
+        self.flash.iter_mut().for_each(|tier| tier.forget_stubs());
         for zombie in Vec::from_iter(self.leases.handles()) {
-            self.count_compressed(zombie, 1);
+            self.count_encoded(zombie, 1);
         }
         self.free_unused_dictionaries();
     }

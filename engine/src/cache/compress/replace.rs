@@ -45,7 +45,7 @@ impl Cache {
         let meta = self.slab.meta(new).without(Meta::ENCODED).with(flag);
         self.slab.set_meta(new, meta);
         self.stats.value_bytes += bytes.len() as u64;
-        self.count_compressed(new, 1);
+        self.count_encoded(new, 1);
         let list = self.list_of(new, meta);
         match since {
             Some(since) => self.lists.insert(&mut self.slab, list, new, since),
@@ -96,12 +96,14 @@ impl Cache {
 
     /// Takes a key's item out of its list and the counts. A sweep visits it again, so that a snapshot fits where the cache did.
     fn take_out(&mut self, key: &Key<'_>) -> Option<Handle> {
-        let handle = self.find(key)?;
+        let handle = self
+            .find(key)
+            .filter(|&handle| self.item(handle).stub().is_none())?;
         self.withdraw_item(key.range(), handle);
         let list = self.list_of(handle, self.slab.meta(handle));
         self.lists.remove(&mut self.slab, list, handle);
         self.stats.value_bytes -= self.item(handle).stored().len() as u64;
-        self.count_compressed(handle, -1);
+        self.count_encoded(handle, -1);
         self.handle_generation += 1;
         Some(handle)
     }

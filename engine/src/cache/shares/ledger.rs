@@ -111,6 +111,12 @@ impl Cache {
         }
     }
 
+    pub(in crate::cache) fn count_demotion(&mut self, share: ShareId, bytes: usize) {
+        if let Some(ledger) = self.ledgers.get_mut(share.index()) {
+            ledger.counts.demoted_bytes += bytes as u64;
+        }
+    }
+
     /// Adapts the samples to the numbers of items.
     pub(super) fn fit_ledgers(&mut self) {
         for share in ShareId::all().take(self.ledgers.len()) {

@@ -349,7 +349,7 @@ proptest! {
 /// The generator must reach the cases that the oracle checks.
 #[test]
 fn evictions_from_both_lists_are_proven() {
-    let mut pair = Pair::new(600 << 10);
+    let mut pair = Pair::new(610 << 10);
     for round in 0..8 {
         pair.run(Operation::SetMany(0, 300));
         pair.run(Operation::GetMany(round * 30, 400));

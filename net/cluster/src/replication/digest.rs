@@ -10,8 +10,8 @@ use std::io::Read;
 
 use murmur3::murmur3_x64_128;
 
-use super::limits::ELEMENT_COST_BYTES;
-use super::{ItemView, Replication, Stamp, Store};
+use super::limits::{ELEMENT_COST_BYTES, READ_AHEAD_KEYS};
+use super::{ItemView, Replication, Stamp, Store, Wanted};
 use crate::{Range, Seq, Term};
 
 /// What a copy holds.
@@ -43,6 +43,8 @@ pub struct DigestWalk {
     cursor: u64,
     /// How many items the next step should visit: fewer if values are long.
     items_wanted: usize,
+    /// The keys of the last step whose values were on flash.
+    unread: Vec<Box<[u8]>>,
     digest: Digest,
 }
 
@@ -67,6 +69,7 @@ impl DigestWalk {
             range,
             cursor: 0,
             items_wanted: ITEMS_OF_FIRST_STEP,
+            unread: Vec::new(),
             digest: Digest {
                 term: position.term,
                 seq: position.seq,
@@ -90,7 +93,7 @@ impl DigestWalk {
         replication: &Replication,
         store: &dyn Store,
     ) -> Result<Option<Digest>, NoDigest> {
-        let digest = &mut self.digest;
+        let digest = self.digest;
         let position = replication.position(self.range);
         let Some(position) = position.filter(|position| position.is_complete) else {
             return Err(NoDigest::NoCopy);
@@ -98,17 +101,48 @@ impl DigestWalk {
         if (position.term, position.seq) != (digest.term, digest.seq) {
             return Err(NoDigest::Moved);
         }
+        match self.unread.is_empty() {
+            true => self.walk(store),
+            false => self.read_fetched(store),
+        }
+        Ok((self.cursor == 0 && self.unread.is_empty()).then_some(self.digest))
+    }
+
+    fn read_fetched(&mut self, store: &dyn Store) {
+        while let Some(key) = self
+            .unread
+            .pop_if(|key| store.want(self.range, key, Wanted::Now))
+        {
+            store.read(self.range, &key, &mut |item| self.digest.add(item));
+            store.want(self.range, &key, Wanted::NoMore);
+        }
+        self.unread
+            .iter()
+            .rev()
+            .take(READ_AHEAD_KEYS)
+            .for_each(|key| _ = store.want(self.range, key, Wanted::Soon));
+    }
+
+    fn walk(&mut self, store: &dyn Store) {
         let (mut items, mut bytes) = (0, 0);
         self.cursor = store.walk_range(self.range, self.cursor, self.items_wanted, &mut |item| {
             items += 1;
             bytes += item.key.len() + item.head.value_bytes;
             bytes += item.head.elements_count.min(ITEMS_PER_STEP) * ELEMENT_COST_BYTES;
-            digest.sum = digest.sum.wrapping_add(hash(item));
+            match store.has_flash() && !store.want(self.range, item.key, Wanted::NoMore) {
+                true => self.unread.push(item.key.into()),
+                false => self.digest.add(item),
+            }
         });
-        digest.items += items as u64;
         let fit = BYTES_PER_STEP / (bytes / items.max(1)).max(1);
         self.items_wanted = fit.clamp(1, ITEMS_PER_STEP);
-        Ok((self.cursor == 0).then_some(self.digest))
+    }
+}
+
+impl Digest {
+    fn add(&mut self, item: ItemView<'_>) {
+        self.items += 1;
+        self.sum = self.sum.wrapping_add(hash(item));
     }
 }
 

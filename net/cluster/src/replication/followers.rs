@@ -53,6 +53,7 @@ impl Replication {
             touches: &self.touches,
             store,
             has_old_values: store.has_old_values(),
+            has_flash: store.has_flash(),
             is_for_cut,
             limits: &self.limits,
             format_level: self.format_level,

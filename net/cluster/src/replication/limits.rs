@@ -133,3 +133,6 @@ impl Limits {
 
 const _: () = assert!(SET_BYTES_MAX <= BATCH_BYTES_MAX);
 const _: () = assert!(PART_BYTES_MAX <= BATCH_BYTES_MAX);
+
+/// So many values are fetched from flash ahead of the one that is waited for.
+pub const READ_AHEAD_KEYS: usize = 32;

@@ -63,4 +63,4 @@ pub use restore::SavedCopy;
 pub use source::Verdict;
 pub use stamp::{Effect, Stamp};
 pub use state::{Counts, Replication, Write};
-pub use store::{Elements, ItemHead, ItemView, Piece, Pinned, StageId, Store};
+pub use store::{Elements, ItemHead, ItemView, Piece, Pinned, StageId, Store, Wanted};

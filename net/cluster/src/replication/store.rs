@@ -63,10 +63,31 @@ pub struct StageId(pub u32);
 #[derive(Clone, Debug, Default)]
 pub struct Pinned(pub Arc<()>);
 
+/// When a value is needed that may be on flash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    /// Nothing goes on without it.
+    Now,
+    /// It is fetched if there is room.
+    Soon,
+    /// It has been read.
+    NoMore,
+}
+
 /// A core's items at one moment. What replication calls a key also tells the item's database, in a way that only the store knows.
 pub trait Store {
     /// Visits a key's live item; false if there is none. Does not count as a use.
     fn read(&self, range: Range, key: &[u8], visit: &mut dyn FnMut(ItemView<'_>)) -> bool;
+
+    /// Whether values must be [wanted](Self::want) before their parts are read.
+    fn has_flash(&self) -> bool {
+        false
+    }
+
+    /// Whether the parts of a key's value can be read, if it has any. If not, they are fetched.
+    fn want(&self, _range: Range, _key: &[u8], _wanted: Wanted) -> bool {
+        true
+    }
 
     /// The head of a key's live item.
     fn head(&self, range: Range, key: &[u8]) -> Option<ItemHead> {

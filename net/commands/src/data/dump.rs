@@ -26,6 +26,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("dump", 2), Group::Generic, SLOW, Keys::first(&["RO", "access"]), dump).may_take_steps()
         .syntax("key")
         .tips(&["nondeterministic_output"])
+        .reads_strings(|_| true)
         .docs("2.6.0", "O(size)", "Encode a value for RESTORE"),
     write(("restore", -4), Group::Generic, STORES, Repeat::Never, Keys::first(&["OW", "update"]), restore)
         .syntax("key milliseconds payload [REPLACE] [ABSTTL] [IDLETIME seconds|FREQ count]")

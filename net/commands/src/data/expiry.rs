@@ -48,6 +48,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("7.0.0", "O(1)", "Tell a key's deadline in Unix milliseconds"),
     write(("persist", 2), Group::Generic, FAST, Repeat::Never, CHANGED, persist)
         .syntax("key")
+        .reads_strings(|_| true)
         .docs("2.2.0", "O(1)", "Let a key never expire"),
 ];
 

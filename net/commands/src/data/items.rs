@@ -18,10 +18,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             [FLAGS flags] [IFVERSION versions] [IFNOTVERSION versions]")
         .values(Span::one(2))
         .ruled_like("set")
+        .reads_strings(|_| false)
         .docs("7.4.0", "O(1)", "Set the value of a key, perhaps only if it has a certain version, and return the new version"),
     write(("delitem", -2), Group::String, FAST, Repeat::Never, Keys::first(&["RM", "delete"]), delete)
         .syntax("key [IFVERSION versions] [IFNOTVERSION versions]")
         .ruled_like("del")
+        .reads_strings(|_| false)
         .docs("7.4.0", "O(1)", "Delete a key, perhaps only if it has a certain version"),
 ];
 

@@ -42,19 +42,23 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("rename", 3), Group::Generic, SLOW, Repeat::Never, Keys::Together(&[RENAMED, REPLACED]), rename)
         .syntax("key destination")
         .may_take_steps()
+        .reads_strings(|_| true)
         .docs("1.0.0", "O(size) at most", "Give a key another name, replacing what has that name"),
     write(("renamenx", 3), Group::Generic, FAST, Repeat::Never,
         Keys::Together(&[RENAMED, KeySpec::at(2, &["OW", "insert"])]), rename_nx)
         .syntax("key destination")
         .may_take_steps()
+        .reads_strings(|_| true)
         .docs("1.0.0", "O(size) at most", "Give a key another name if that is free"),
     write(("copy", -3), Group::Generic, STORES, Repeat::Never,
         Keys::Together(&[KeySpec::at(1, &["RO", "access"]), REPLACED]), copy)
         .syntax("key destination [DB database] [REPLACE]")
         .may_take_steps()
+        .reads_strings(|_| true)
         .docs("6.2.0", "O(size)", "Store a key's value and TTL under a second name"),
     write(("move", 3), Group::Generic, FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), move_key)
         .syntax("key database")
+        .reads_strings(|_| true)
         .docs("1.0.0", "O(bytes) for a string, otherwise O(1)", "Put a key into another database if its name is free there"),
     container("object", Group::Generic)
         .only_categories(&[])
@@ -207,9 +211,13 @@ fn encoding(value: Value<'_>) -> &'static str {
     /// The longest string that Redis embeds in the object.
     const EMBEDDED_BYTES_MAX: usize = 44;
     match value {
-        Value::String(value) if value.as_slice().and_then(parse_i64).is_some() => "int",
-        Value::String(value) if value.len() <= EMBEDDED_BYTES_MAX => "embstr",
-        Value::String(_) => "raw",
+        Value::String(value) if value.len() > EMBEDDED_BYTES_MAX => "raw",
+        Value::String(value)
+            if !value.is_on_flash() && value.as_slice().and_then(parse_i64).is_some() =>
+        {
+            "int"
+        }
+        Value::String(_) => "embstr",
         Value::Collection(collection) => match collection.kind() {
             CollectionType::Stream => "stream",
             _ if collection.is_packed() => "listpack",

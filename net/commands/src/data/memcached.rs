@@ -35,10 +35,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key verb options value")
         .values(Span::one(4))
         .ruled_like("set")
+        .reads_strings(extends_value)
         .docs("7.4.0", "O(1)", "Store the value of a memcached client"),
     write((Access::Delete.name(), 4), Group::String, FAST, Repeat::Never, Keys::first(&["RM", "delete"]), delete)
         .syntax("key verb options")
         .ruled_like("del")
+        .reads_strings(|_| false)
         .docs("7.4.0", "O(1)", "Delete or invalidate a key for a memcached client"),
     write((Access::Increment.name(), 4), Group::String, STORES.and(FAST), Repeat::Never, CHANGED, increment)
         .syntax("key verb options")
@@ -103,6 +105,12 @@ fn request_of<'c>(call: &Call<'c>, access: Access) -> Parsed<Request<'c>> {
         Some(request) => Ok(request),
         None => Err(CommandError::Syntax),
     }
+}
+
+fn extends_value(args: &[&[u8]]) -> bool {
+    Request::parse(args[2], args[3]).is_some_and(|request| {
+        matches!(request.action, Action::Store(Mode::Append | Mode::Prepend))
+    })
 }
 
 fn is_plain_set(args: &[&[u8]]) -> bool {

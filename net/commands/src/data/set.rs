@@ -23,6 +23,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             PXAT unix-milliseconds|KEEPTTL]")
         .values(Span::from(2, 1))
         .replies_with_data_if(|args| has_word(&args[3..], "GET"))
+        .reads_strings(reads_old)
         .docs("1.0.0", "O(1)", "Store a string, perhaps on a condition or with a TTL"),
     write(("getset", 3), Group::String, STORES.and(FAST), Repeat::Never,
         Keys::first(&["RW", "access", "update"]), get_set)
@@ -34,33 +35,39 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("setnx", 3), Group::String, STORES.and(FAST), Repeat::Never, Keys::first(&["OW", "insert"]), set_nx)
         .syntax("key value")
         .values(Span::one(2))
+        .reads_strings(|_| false)
         .docs("1.0.0", "O(1)", "Store a string if the key is missing"),
     write(("setex", 4), Group::String, STORES, Repeat::Always,
         Keys::first(&["OW", "update"]), |call| set_for(call, Unit::Seconds))
         .syntax("key seconds value")
         .values(Span::one(3))
+        .reads_strings(|_| false)
         .docs("2.0.0", "O(1)", "Store a string for some seconds"),
     write(("psetex", 4), Group::String, STORES, Repeat::Always,
         Keys::first(&["OW", "update"]), |call| set_for(call, Unit::Milliseconds))
         .syntax("key milliseconds value")
         .values(Span::one(3))
+        .reads_strings(|_| false)
         .docs("2.6.0", "O(1)", "Store a string for some milliseconds"),
     write(("mset", -3), Group::String, STORES, Repeat::Always,
         Keys::Apart(KeySpec::range(1, -1, 2, &["OW", "update"]), Merge::Ok), mset)
         .syntax("(key value)...")
         .values(Span::from(2, 2))
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
+        .reads_strings(|_| false)
         .docs("1.0.1", "O(keys)", "Store several strings"),
     write(("msetnx", -3), Group::String, STORES, Repeat::Never,
         Keys::One(KeySpec::range(1, -1, 2, &["OW", "insert"])), mset_nx)
         .syntax("(key value)...")
         .values(Span::from(2, 2))
         .tips(&["request_policy:multi_shard", "response_policy:agg_min"])
+        .reads_strings(|_| false)
         .docs("1.0.1", "O(keys)", "Store several strings if all their keys are missing"),
     write(("msetex", -4), Group::String, STORES, Repeat::Never, Keys::One(KeySpec::counted_pairs(1, &["OW", "update"])), mset_ex)
         .syntax("numkeys (key value)... [NX|XX] [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|KEEPTTL]")
         .values(Span::from(3, 2))
         .ruled_like("mset")
+        .reads_strings(|_| false)
         .docs("8.4.0", "O(keys)", "Set several keys with one time to live; with NX or XX all or none"),
 ];
 
@@ -82,10 +89,17 @@ fn set_access(args: &[&[u8]]) -> &'static [&'static str] {
 }
 
 fn is_unconditional(args: &[&[u8]]) -> bool {
-    let reads = |one: &&[u8]| {
-        is(one, b"NX") || is(one, b"XX") || is(one, b"GET") || Comparison::named(one).is_some()
-    };
-    !args.iter().skip(3).any(reads)
+    !reads_old(args)
+        && !args
+            .iter()
+            .skip(3)
+            .any(|one| is(one, b"NX") || is(one, b"XX"))
+}
+
+fn reads_old(args: &[&[u8]]) -> bool {
+    args.iter()
+        .skip(3)
+        .any(|one| is(one, b"GET") || Comparison::named(one).is_some())
 }
 
 fn set(call: &mut Call<'_>) -> Replied {

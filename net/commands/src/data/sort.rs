@@ -160,7 +160,7 @@ impl Finder<'_, '_> {
     fn find(&mut self, pattern: &[u8], element: &[u8]) -> Parsed<Option<Vec<u8>>> {
         let found = match pattern.iter().position(|&byte| byte == b'*') {
             None => (pattern == b"#").then(|| element.to_vec()),
-            Some(star) => self.read(pattern.split_at(star), element),
+            Some(star) => self.read(pattern.split_at(star), element)?,
         };
         // The second copy is the reply.
         self.unreserved_bytes += ELEMENT_BYTES + 2 * found.as_ref().map_or(0, Vec::len);
@@ -174,7 +174,11 @@ impl Finder<'_, '_> {
         Ok(found)
     }
 
-    fn read(&mut self, (before, from_star): (&[u8], &[u8]), element: &[u8]) -> Option<Vec<u8>> {
+    fn read(
+        &mut self,
+        (before, from_star): (&[u8], &[u8]),
+        element: &[u8],
+    ) -> Parsed<Option<Vec<u8>>> {
         let arrow = from_star
             .windows(3)
             .position(|three| three.starts_with(b"->"));
@@ -185,8 +189,12 @@ impl Finder<'_, '_> {
         ]
         .concat();
         let now = self.call.keys.now();
-        let mut entry = (key.len() <= ARGUMENT_BYTES_MAX).then(|| self.call.keys.entry(&key))?;
-        match arrow {
+        if key.len() > ARGUMENT_BYTES_MAX {
+            return Ok(None);
+        }
+        self.call.keys.fetch(&key)?;
+        let mut entry = self.call.keys.entry(&key);
+        Ok(match arrow {
             Some(arrow) => entry
                 .read_collection(CollectionType::Hash, |hash| {
                     Some(
@@ -196,9 +204,11 @@ impl Finder<'_, '_> {
                             .into(),
                     )
                 })
-                .ok()??,
-            None => entry.read_string(|value| value.to_vec()).ok()?,
-        }
+                .ok()
+                .flatten()
+                .flatten(),
+            None => entry.read_string(|value| value.to_vec()).ok().flatten(),
+        })
     }
 }
 
@@ -242,6 +252,9 @@ const PAGE_ELEMENTS_MAX: i64 = 1_000;
 fn execute(call: &mut Call<'_>, may_store: bool) -> Replied {
     let is_spread = call.keys.entry(call.args[1]).databases().is_spread;
     let sort = Sort::parse(call.args, may_store, is_spread)?;
+    if has_patterns(call.args) {
+        call.keys.expect_fetches()?;
+    }
     let is_page = matches!(sort.limit, Some((_, 0..=PAGE_ELEMENTS_MAX)));
     let purpose = Purpose::work_if(sort.target.is_some() || is_page);
     sort.target

@@ -45,6 +45,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("6.2.0", "O(1)", "Read a string and change its TTL"),
     read(("strlen", 2), Group::String, FAST, Keys::first(&["RO"]), str_len)
         .syntax("key")
+        .reads_strings(|_| false)
         .docs("2.2.0", "O(1)", "Count a string's bytes"),
     read(("getrange", 4), Group::String, SLOW, Keys::first(&["RO", "access"]), get_range)
         .syntax("key start stop")

@@ -121,6 +121,10 @@ const fn row(
         may_take_steps: false,
         blocks: None,
         reads_other_keys: None,
+        reads_strings: match group {
+            Group::String | Group::Bitmap | Group::HyperLogLog => |_| true,
+            _ => |_| false,
+        },
         values: Span::NONE,
         has_texts: matches!(
             group,
@@ -223,6 +227,12 @@ impl CommandSpec {
 
     pub(crate) const fn reads_other_keys(mut self, does: fn(&[&[u8]]) -> bool) -> Self {
         self.reads_other_keys = Some(does);
+        self
+    }
+
+    /// By default the commands on strings, bitmaps and HyperLogLogs do, and no others.
+    pub(crate) const fn reads_strings(mut self, does: fn(&[&[u8]]) -> bool) -> Self {
+        self.reads_strings = does;
         self
     }
 

@@ -63,6 +63,8 @@ pub struct CommandSpec {
     /// If it may read keys that are not among its arguments: whether it does with these. It then needs all shards, and
     /// the right to all keys.
     pub reads_other_keys: Option<Holds>,
+    /// Whether it may look at the bytes of its keys' strings with these arguments. Those on flash are then fetched before it runs.
+    pub reads_strings: Holds,
 }
 
 pub(crate) type Holds = fn(&[&[u8]]) -> bool;

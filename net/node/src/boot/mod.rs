@@ -13,6 +13,7 @@ use self::member::MemberParts;
 use crate::cluster::shared::Shared;
 use crate::config::memory_limit::{replication_limits, shard_bytes_max};
 use crate::config::{Config, Io};
+use crate::flash::OpenedFlash;
 use crate::host::Host;
 use crate::host::clock::Clock;
 use crate::node::Node;
@@ -31,6 +32,7 @@ pub struct Boot {
     tls: Option<TlsSettings>,
     shares: ShareRules,
     snapshot: Found,
+    flash: Option<OpenedFlash>,
 }
 
 /// The ports on which a node listens for clients.
@@ -56,6 +58,9 @@ pub enum BootError {
     /// The saved rules of shares can't be used.
     #[error("{0}")]
     Shares(String),
+    /// The flash file can't be used.
+    #[error("--flash-dir: {0}")]
+    Flash(String),
     /// The certificates or keys can't be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -71,7 +76,7 @@ impl Boot {
     /// Reads the certificates, the rules of shares and the summary of the snapshot, if there are any. `own` is the node's id in its cluster.
     ///
     /// # Errors
-    /// The certificates or the rules can't be used.
+    /// The certificates, the rules or the flash file can't be used.
     pub fn new(
         mut config: Config,
         ports: Ports,
@@ -91,6 +96,8 @@ impl Boot {
             tls,
             shares,
             hasher: KeyHasher::new(snapshot.seeds),
+            flash: OpenedFlash::open(&config, snapshot.flash(), &*host)
+                .map_err(BootError::Flash)?,
             snapshot,
             config,
             host,
@@ -161,11 +168,13 @@ impl Boot {
         if let Some(shared) = &cluster {
             replicate(&mut shards, &config, self.hasher, shared);
         }
-        self.snapshot.prepare(&mut shards);
+        self.snapshot
+            .prepare(&mut shards, self.flash.as_ref().map(OpenedFlash::id));
         let run_id = [host.random(), host.random(), host.random() >> 32];
         let process = Process::new(Parts {
             access: access.map_err(BootError::Users)?,
             shares: self.shares,
+            flash: self.flash,
             tls: self.tls,
             hasher: self.hasher,
             shards,

@@ -1,7 +1,7 @@
 //! How far the memory limit can change while the server runs.
 
 use fulmar_cluster::replication::Limits;
-use fulmar_engine::ARENA_BYTES_MAX;
+use fulmar_engine::{ARENA_BYTES_MAX, flash};
 
 use super::{Config, SHARD_BYTES_MIN};
 use crate::host::Machine;
@@ -21,8 +21,13 @@ impl MemoryLimit {
             Some(_) => replication_limits(config).log_bytes_max as u64,
             None => 0,
         };
+        // Neither does the size of the flash tier's write buffers.
+        let segments_bytes = match &config.flash {
+            Some(_) => flash::segments_bytes_max(shard_bytes(config)) as u64,
+            None => 0,
+        };
         Self {
-            least: bytes.min(shards * (SHARD_BYTES_MIN + log_bytes)),
+            least: bytes.min(shards * (SHARD_BYTES_MIN + log_bytes + segments_bytes)),
             most: bytes.max(
                 machine
                     .memory_bytes()
@@ -63,6 +68,9 @@ pub(crate) fn shard_bytes_max(config: &Config, machine: &dyn Machine) -> u64 {
 
 /// The limits of a shard's replication.
 pub(crate) fn replication_limits(config: &Config) -> Limits {
-    let bytes = config.memory_bytes_max / u64::from(config.shards);
-    Limits::for_memory(usize::try_from(bytes).unwrap_or(usize::MAX))
+    Limits::for_memory(shard_bytes(config))
+}
+
+fn shard_bytes(config: &Config) -> usize {
+    usize::try_from(config.memory_bytes_max / u64::from(config.shards)).unwrap_or(usize::MAX)
 }

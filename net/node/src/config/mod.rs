@@ -5,6 +5,7 @@ pub(crate) mod buffer_limit;
 pub(crate) mod change;
 pub(crate) mod cluster;
 pub(crate) mod endpoint;
+pub(crate) mod flash;
 pub(crate) mod log_level;
 pub(crate) mod memory_limit;
 pub(crate) mod policy_names;
@@ -23,6 +24,7 @@ use fulmar_shard::{RangeOf, WHOLE_DATABASES_COUNT};
 use self::bind::Bind;
 use self::change::ConfigChange;
 use self::cluster::ClusterConfig;
+use self::flash::FlashConfig;
 use self::log_level::LogLevel;
 use self::share_rule::ShareRule;
 use self::snapshots::SnapshotConfig;
@@ -150,6 +152,8 @@ pub struct Config {
     pub shares: Vec<ShareRule>,
     /// The values of keys with these prefixes are never compressed, nor learnt from.
     pub compression_exempt: Vec<String>,
+    /// `None`: cold strings are evicted.
+    pub flash: Option<FlashConfig>,
     /// The characters at which keys are split into parts; `None`: no samples are taken for prefixes and the curve.
     pub prefix_separators: Option<String>,
     /// The accesses per second that make a key hot; 0: no key is.

@@ -12,6 +12,7 @@ mod connections;
 mod control;
 mod draining;
 mod expiry_pacer;
+mod flash;
 mod memory;
 mod messages;
 mod moves;
@@ -309,6 +310,9 @@ impl<'n, B: Backend> Core<'n, B> {
         self.dispatcher.flush(&mut self.doorbells);
         self.report_drained();
         self.deliver_pushes();
+        if self.dispatcher.disk.is_some() {
+            self.drive_flash();
+        }
         self.ring_doorbells();
         self.tend_memory();
         (self.dispatcher.scripts.priority).end_turn(self.dispatcher.now().time);
@@ -374,6 +378,7 @@ impl<'n, B: Backend> Core<'n, B> {
             Operation::Control => self.handle_control_timer(),
             Operation::Wake => self.handle_disk(completion.more),
             Operation::Retry => self.handle_timer(),
+            Operation::Disk => self.handle_disk_io(id.index(), completion.result),
         }
     }
 

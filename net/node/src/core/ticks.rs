@@ -26,6 +26,7 @@ impl<B: Backend> Core<'_, B> {
         self.dispatcher.tick();
         self.tick_memory();
         self.tick_waits();
+        self.tick_flash();
         if self.index == 0 {
             (self.process.snapshots).tick(&self.process.budget, self.dispatcher.now());
             let unix_ms = self.dispatcher.now().unix_ms;

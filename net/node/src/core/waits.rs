@@ -48,7 +48,9 @@ impl<B: Backend> Core<'_, B> {
 
     pub(super) fn wake(&mut self, wake: Wake) {
         for id in self.dispatcher.waits.take(wake) {
-            if let (Wake::Keys, Some(connection)) = (wake, self.connections.get_mut(id)) {
+            if let (Wake::Keys | Wake::Disk, Some(connection)) =
+                (wake, self.connections.get_mut(id))
+            {
                 connection.note_woken(0);
             }
             self.follow(id, Progress::Again);

@@ -18,6 +18,7 @@ use super::waits::Wake;
 use super::{BLOCKED_BYTES_MAX, Call, Dispatcher, PENDING_REPLIES_MAX, Sender};
 use crate::cluster::serving::Serving;
 use crate::config::Dispatch;
+use crate::flash::Waiting;
 use crate::host::ConnectionId;
 use crate::process::Process;
 use crate::shards::message::{Attempt, BATCHES_IN_FLIGHT_MAX, Batch, Message, Request};
@@ -290,6 +291,7 @@ impl<'n> Dispatcher<'n> {
             }
             attempt
         });
+        self.assign_reads(Waiting::Core(batch.sender));
         batch.large_writes.append(&mut large_writes);
         batch.is_slow |= self.detect_slow_client() || self.is_slice_over();
         goes_on
@@ -344,7 +346,11 @@ impl<'n> Dispatcher<'n> {
                 self.wait(Wake::Keys, ConnectionId::NOBODY);
                 return Attempt::WaitsForKey;
             }
-            Halt::Wait(Event::Lock) => return Attempt::WaitsForLock,
+            Halt::Wait(Event::Lock | Event::Disk) => return Attempt::WaitsAlone,
+            Halt::Refuse(error @ CommandError::OutOfMemory) => {
+                self.refuse(Some(spec.id), &error, form, replies);
+                return Attempt::Done;
+            }
             Halt::Wait(Event::Fiber) => return Attempt::TakesLong,
             _ => {}
         }

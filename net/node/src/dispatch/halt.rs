@@ -19,6 +19,8 @@ pub(crate) enum Event {
     Key,
     /// The end of a long command that has locked one of its keys.
     Lock,
+    /// Its strings on flash, until they have come or count as lost.
+    Disk,
     /// Nothing: it takes long, so it must be attempted where it can be suspended.
     Fiber,
     /// The next tick, until a pause or a sleep is over.

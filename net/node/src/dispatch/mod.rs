@@ -18,6 +18,7 @@ mod compression;
 mod cuts;
 pub(crate) mod fanout;
 pub(crate) mod fiber;
+pub(crate) mod flash;
 pub(crate) mod halt;
 pub(crate) mod held_shards;
 mod locks;
@@ -67,6 +68,7 @@ use crate::client::state::ClientState;
 use crate::cluster::map::endpoint::Endpoint;
 use crate::cluster::view::View;
 use crate::config::Dispatch;
+use crate::flash::DiskQueue;
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::clock::TurnClock;
@@ -160,6 +162,8 @@ pub(crate) struct Dispatcher<'n> {
     pub(crate) long_commands: LongCommands<'n>,
     /// The other nodes, if this one belongs to a cluster.
     nodes: Option<Box<RemoteNodes<'n>>>,
+    /// There is one if the node has flash.
+    pub(crate) disk: Option<Box<DiskQueue<'n>>>,
     applied: AppliedSettings,
     pub(crate) compression: compression::CompressionPacer,
     /// Only this core serves clients, so no other needs its shard.
@@ -213,6 +217,10 @@ impl<'n> Dispatcher<'n> {
                 Box::new(nodes)
             }),
             compression: compression::CompressionPacer::default(),
+            disk: process
+                .flash
+                .as_ref()
+                .map(|file| Box::new(DiskQueue::new(file, &process.budget, &*process.host))),
             applied: AppliedSettings::new(config),
             is_only_one: false,
             handshakes_left: 0,
@@ -439,6 +447,10 @@ impl<'n> Dispatcher<'n> {
                     || shard.is_delivering(key, &self.own_waiter, self.now()))
             {
                 self.await_waiters(call.spec, call.argv.args, key.database(), tokens)?;
+                shard = tokens.shard(index);
+            }
+            if self.disk.is_some() {
+                self.await_strings_in((call.spec, call.argv.args), (index, key), tokens)?;
                 shard = tokens.shard(index);
             }
             if self.nodes.is_none() && call.spec.is_write() {

@@ -1,4 +1,4 @@
-//! Commands that have come back in a batch, behind one that is long or waits for a lock.
+//! Commands that have come back in a batch, behind one that is long or waits for a lock or the disk.
 //!
 //! In the batch they would all have waited, whoever sent them. Here this core executes them one by one, and each waits only for
 //! those of its own client.
@@ -36,6 +36,7 @@ struct Command {
     request: Request,
     args: Pending,
     home: ShardIndex,
+    is_read_ahead: bool,
 }
 
 /// What has become of such a command.
@@ -75,6 +76,7 @@ impl<'n> Dispatcher<'n> {
                 .entry(request.connection)
                 .or_default()
                 .push_back(Command {
+                    is_read_ahead: self.disk.is_none(),
                     request,
                     args,
                     home,
@@ -120,6 +122,17 @@ impl<'n> Dispatcher<'n> {
                     break;
                 }
             }
+            for command in queue.iter_mut().rev().take_while(|one| !one.is_read_ahead) {
+                let (request, tokens) = (command.request, &mut Tokens::new(&self.process.shards));
+                command.args.with_argv(|argv| {
+                    self.read_ahead(
+                        (request.id.spec(), argv.args),
+                        request.key(b"").database(),
+                        tokens,
+                    );
+                });
+                command.is_read_ahead = true;
+            }
             !queue.is_empty()
         });
         self.returned.is_on = !self.outboxes.reopen(|home| {
@@ -164,7 +177,7 @@ impl<'n> Dispatcher<'n> {
                 std::mem::take(&mut command.args),
             )),
             Attempt::TakesLong => return self.begin_returned(command, tokens).is_ok(),
-            Attempt::Paused | Attempt::WaitsForKey | Attempt::WaitsForLock => return false,
+            Attempt::Paused | Attempt::WaitsForKey | Attempt::WaitsAlone => return false,
         }
         true
     }

@@ -33,6 +33,8 @@ pub(crate) enum Wake {
     Acks,
     /// A blocked client has come for its element.
     Keys,
+    /// A read from flash that somebody else has asked for may have ended.
+    Disk,
     Tick,
     /// The core itself has forwarded commands to send again, or a full sync to continue.
     Links,
@@ -43,7 +45,8 @@ pub(crate) enum Wake {
 }
 
 impl Wake {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
+        Self::Disk,
         Self::Keys,
         Self::Memory,
         Self::Cluster,
@@ -58,7 +61,7 @@ impl Wake {
     fn retry_ms(self) -> u64 {
         match self {
             Self::Snapshot => 1,
-            Self::Memory | Self::Compression => 2,
+            Self::Memory | Self::Compression | Self::Disk => 2,
             Self::Cluster | Self::Links | Self::Keys => 5,
             // Each tick wakes these.
             Self::Acks | Self::Tick => 2 * TIMER_MS_MAX,

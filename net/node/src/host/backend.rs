@@ -8,6 +8,7 @@
 use std::io;
 use std::net::SocketAddr;
 
+use super::flash::DiskIo;
 use super::operation::{ConnectionId, Operation, UserData};
 use super::socket::{Descriptor, Socket};
 use crate::wire::replies::Replies;
@@ -120,6 +121,12 @@ pub trait Backend {
     /// Completes an [`Operation::Wake`] each time that `event_fd` is written to, until a completion without
     /// `more`.
     fn watch(&mut self, event_fd: Descriptor);
+
+    /// Reads or writes a file. The [`Operation::Disk`] has `number` as its index, which no other one in flight may have.
+    fn start_disk_io(&mut self, fd: Descriptor, offset: u64, io: DiskIo, number: u32);
+
+    /// The memory of such an operation that has completed.
+    fn take_disk_io(&mut self, number: usize) -> DiskIo;
 
     /// Wakes the core with this doorbell. If that fails, an [`Operation::DoorbellRung`] with an error
     /// follows.

@@ -1,15 +1,16 @@
 //! All that a node needs from its surroundings. A server answers with the operating system, the simulator with a seed.
 //!
 //! ```text
-//! Backend    one core's network and timers; a type parameter of the core, since each request uses it
+//! Backend    one core's network, timers and flash I/O; a type parameter of the core, since each request uses it
 //! Socket     the calls on one socket that need no completion
 //! Disk       the node's state, written in the background
-//! Host       all that the cores share: Clocks, Files, SnapshotFiles, Addresses, Machine, random numbers
+//! Host       all that the cores share: Clocks, Files, SnapshotFiles, FlashFiles, Addresses, Machine, random numbers
 //! ```
 
 mod backend;
 pub(crate) mod clock;
 mod disk;
+mod flash;
 mod operation;
 mod snapshot_files;
 pub(crate) mod socket;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 pub use self::backend::{Backend, BufferId, Completion, TIMERS, failure, timer_index};
 pub use self::disk::{Disk, Written};
+pub use self::flash::{DiskIo, FlashFiles};
 pub use self::operation::{ConnectionId, Operation, UserData};
 pub use self::snapshot_files::{NewSnapshot, SnapshotFiles, kept_names};
 pub use self::socket::{
@@ -29,7 +31,9 @@ pub use self::socket::{
 pub use fulmar_shard::snapshot::{ReadAt, read_id};
 
 /// What all cores of a node share of their surroundings.
-pub trait Host: Clocks + Files + SnapshotFiles + Addresses + Machine + Send + Sync {
+pub trait Host:
+    Clocks + Files + SnapshotFiles + FlashFiles + Addresses + Machine + Send + Sync
+{
     /// A number that nobody can predict.
     fn random(&self) -> u64;
 

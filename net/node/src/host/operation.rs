@@ -75,12 +75,14 @@ pub enum Operation {
     Wake,
     /// The timer of the core's wait table.
     Retry,
+    /// A read or a write of the flash file; the index is its number.
+    Disk,
 }
 
 impl Operation {
     const fn from_bits(bits: u64) -> Self {
         // With the bound, this compiles to no branch.
-        match if bits < 14 { bits } else { 14 } {
+        match if bits < 15 { bits } else { 15 } {
             0 => Self::Accept,
             1 => Self::Receive,
             2 => Self::Send,
@@ -95,7 +97,8 @@ impl Operation {
             11 => Self::Datagram,
             12 => Self::Control,
             13 => Self::Wake,
-            _ => Self::Retry,
+            14 => Self::Retry,
+            _ => Self::Disk,
         }
     }
 }
@@ -161,6 +164,7 @@ mod tests {
             Operation::Control,
             Operation::Wake,
             Operation::Retry,
+            Operation::Disk,
         ];
         for operation in operations {
             for (index, generation) in [(0, 0), (u32::MAX, GENERATION_MASK), (7, 1 << 26)] {

@@ -79,7 +79,9 @@ pub(crate) fn replicate(
         let sync_at = replication.sync_resumes_at();
         Remaining { is_more, sync_at }
     });
-    replicated.unwrap_or_default()
+    let mut remaining = replicated.unwrap_or_default();
+    remaining.is_more |= shard.take_lost_values();
+    remaining
 }
 
 /// Those that get their batches on this core's links, and not in cuts.

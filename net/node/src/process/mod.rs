@@ -21,6 +21,7 @@ use crate::cluster::stop_mark;
 use crate::config::tuning::Tuning;
 use crate::config::{Config, Dispatch, Io};
 use crate::cuts::{IncomingCuts, OutgoingCuts};
+use crate::flash::{DiskCounts, FlashFile, OpenedFlash};
 use crate::host::Host;
 use crate::locks::lock;
 use crate::push::monitors::Monitors;
@@ -63,6 +64,7 @@ pub(crate) struct Process {
     pub(crate) shares: ShareRules,
     pub(crate) scripts: Scripts,
     pub(crate) snapshots: Snapshots,
+    pub(crate) flash: Option<FlashFile>,
     pub(crate) tls: Option<TlsSettings>,
     /// The actual port for RESP.
     pub(crate) port: u16,
@@ -103,6 +105,7 @@ pub(crate) struct Parts {
     pub(crate) hasher: KeyHasher,
     pub(crate) shards: Vec<Shard>,
     pub(crate) snapshot: Found,
+    pub(crate) flash: Option<OpenedFlash>,
     pub(crate) port: u16,
     pub(crate) http_port: Option<u16>,
     pub(crate) tls_port: Option<u16>,
@@ -113,6 +116,13 @@ pub(crate) struct Parts {
 }
 
 impl Process {
+    /// The size of the flash file, and what has happened to it.
+    pub(crate) fn flash_counts(&self) -> Option<(u64, DiskCounts)> {
+        self.flash
+            .as_ref()
+            .map(|flash| (flash.tier.log.header.file_bytes, flash.counts()))
+    }
+
     pub(crate) fn new(mut parts: Parts) -> Self {
         let cores_count = parts.shards.len();
         let limit = usize::try_from(parts.config.memory_bytes_max).unwrap_or(usize::MAX);
@@ -126,6 +136,15 @@ impl Process {
             .shards
             .iter_mut()
             .for_each(|shard| shard.learn_with(Arc::clone(&learner)));
+        let flash = parts
+            .flash
+            .map(|opened| FlashFile::new(opened, &budget, parts.started.time));
+        if let Some(flash) = &flash {
+            parts
+                .shards
+                .iter_mut()
+                .for_each(|shard| shard.use_flash(&flash.tier));
+        }
         let pushes = Arc::new(Pushes::new(cores_count));
         let pubsub = Arc::new(PubSub::new(cores_count, parts.hasher, Arc::clone(&budget)));
         Self {
@@ -145,6 +164,7 @@ impl Process {
             outgoing_cuts: OutgoingCuts::new(cores_count, &budget),
             incoming_cuts: IncomingCuts::new(cores_count),
             budget,
+            flash,
             learner,
             clear_comparison: Mutex::default(),
             sheddable_bytes: (0..cores_count).map(|_| AtomicUsize::new(0)).collect(),

@@ -152,6 +152,7 @@ pub(crate) fn node_stats(process: &Process) -> NodeStats {
         channels: process.pubsub.counts(),
         tracking: process.tracking.counts(),
         persistence: process.snapshots.stats(),
+        flash: process.flash_counts(),
         cluster: cluster_counts(process),
     }
 }

@@ -8,6 +8,7 @@ use fulmar_shard::{Databases, KeyEventClasses, ShardStats};
 
 use crate::config::buffer_limit::BufferLimit;
 use crate::config::log_level::LogLevel;
+use crate::flash::DiskCounts;
 use crate::push::pubsub::ChannelCounts;
 use crate::push::tracking::TrackingCounts;
 use crate::snapshots::stats::Persistence;
@@ -146,6 +147,8 @@ pub struct NodeStats {
     pub tracking: TrackingCounts,
     /// The state of its snapshots.
     pub persistence: Persistence,
+    /// The size of its flash file, and what has happened to that.
+    pub flash: Option<(u64, DiskCounts)>,
     /// What has happened in its cluster, if it has one.
     pub cluster: ClusterCounts,
 }

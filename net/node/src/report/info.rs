@@ -11,6 +11,7 @@ use fulmar_protocol::REDIS_VERSION;
 use fulmar_shard::Now;
 
 use super::facts::{NodeConfig, NodeFacts, NodeStats};
+use super::flash::write_flash;
 use crate::cluster::map::sentinel::Instance;
 use crate::cluster::map::view::ClusterView;
 use crate::config::policy_names::maxmemory_policy;
@@ -83,7 +84,13 @@ pub(crate) fn render_info(names: &[&[u8]], report: &Report) -> String {
             .sentinel
             .is_some()
             .then_some(("Sentinel", true, write_sentinel));
-    for (title, is_default, write) in SECTIONS.into_iter().chain(sentinel) {
+    let flash: Option<Section> =
+        report
+            .stats
+            .flash
+            .is_some()
+            .then_some(("Flash", true, write_flash));
+    for (title, is_default, write) in SECTIONS.into_iter().chain(sentinel).chain(flash) {
         if all || asks(title) || (default && is_default) {
             if !out.is_empty() {
                 out.push_str("\r\n");

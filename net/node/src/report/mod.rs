@@ -3,6 +3,7 @@
 mod cluster;
 pub(crate) mod collect;
 pub(crate) mod facts;
+mod flash;
 pub(crate) mod info;
 pub(crate) mod metrics;
 pub(crate) mod overview;

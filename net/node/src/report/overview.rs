@@ -5,12 +5,14 @@ use std::cmp::Reverse;
 use fulmar_commands::acl::User;
 use fulmar_commands::table::find;
 use fulmar_engine::{Comparison, Eviction};
+use fulmar_shard::ShardStats;
 use fulmar_shard::survey::{
     CURVE_POINTS, Figure, HitCurve, Prefix, TYPES, curve_factor, keep_largest,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::flash::TierLine;
 use super::shares::ShareLine;
 use crate::locks::lock;
 use crate::process::Process;
@@ -46,6 +48,8 @@ pub(crate) struct Overview {
     nodes: Vec<NodeLine>,
     saved_bytes: u64,
     shares: Vec<ShareLine>,
+    /// Memory and flash.
+    tiers: [TierLine; 2],
     /// Of the nodes that have LRU, and of those that have S3-FIFO.
     comparisons: [[f64; 3]; 2],
 }
@@ -104,12 +108,13 @@ impl Overview {
 
     /// All of this node.
     pub(crate) fn of(process: &Process) -> Self {
-        let (mut own, mut lag_ms) = (Self::of_keys(process), 0);
+        let (mut own, mut lag_ms, mut shards) = (Self::of_keys(process), 0, ShardStats::default());
         for stats in process
             .cores
             .iter()
             .map(crate::process::core_handle::CoreHandle::shard_stats)
         {
+            shards.add(&stats);
             own.keys_count += stats.keys_count();
             own.saved_bytes += stats.engine.saved_bytes;
             lag_ms = stats
@@ -145,6 +150,7 @@ impl Overview {
             own.comparisons[place] = process.comparison().0;
         }
         own.shares = ShareLine::all_of(process);
+        own.tiers = TierLine::both_of(process, &shards);
         let history = lock(&process.history);
         (own.history, own.latest) = (history.points.iter().copied().collect(), history.latest);
         own.limit_bytes = process.budget.limit() as u64;
@@ -194,6 +200,10 @@ impl Overview {
             .zip(other.comparisons.as_flattened())
             .for_each(|(sum, more)| *sum += more);
         self.nodes.append(&mut other.nodes);
+        self.tiers
+            .iter_mut()
+            .zip(&other.tiers)
+            .for_each(|(sum, more)| sum.add(more));
         self.shares.append(&mut other.shares);
         self.shares.sort_by_key(|share| share.name.clone());
         self.shares
@@ -285,6 +295,13 @@ impl Overview {
             .shares
             .iter()
             .filter_map(|share| share.show(user))
+            .collect();
+        all["tiers"] = self
+            .tiers
+            .iter()
+            .zip(["memory", "flash"])
+            .filter(|_| self.tiers[1].exists())
+            .map(|(tier, name)| tier.show(name))
             .collect();
         all["saved_bytes"] = self.saved_bytes.into();
         all["better_eviction"] = self.better_eviction().into();

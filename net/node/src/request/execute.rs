@@ -201,6 +201,7 @@ impl Client {
             .any(|shard| context.tokens.shard(shard).has_consumers())
         {
             self.await_keys(request, &mask, context)?;
+            self.await_strings(request, context)?;
         }
 
         self.receipt = self.begin_receipt(request, &mask, context)?;
@@ -352,6 +353,24 @@ impl Client {
                 .commands()
                 .try_for_each(|(spec, args)| check(spec, &args)),
             _ => check(request.spec, request.argv.args),
+        }
+    }
+
+    /// Waits until the strings of a request or its queue have come from flash.
+    fn await_strings(&self, request: &Request<'_, '_>, context: &mut Context<'_, '_>) -> Attempt {
+        let (dispatcher, database) = (&mut *context.dispatcher, self.state.database);
+        match request.spec.id {
+            _ if dispatcher.disk.is_none() => Ok(()),
+            CommandId::EXEC => dispatcher.await_strings(
+                &Vec::from_iter(self.transaction.commands()),
+                database,
+                context.tokens,
+            ),
+            _ => dispatcher.await_strings(
+                &[(request.spec, request.argv.args)],
+                database,
+                context.tokens,
+            ),
         }
     }
 

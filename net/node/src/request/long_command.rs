@@ -161,7 +161,16 @@ fn run_slice<'n>(
     (shards.endpoint, shards.is_plain) = (long.endpoint, long.is_plain);
     let (outcome, now) = match &mut long.present {
         Rest::Script(script) => {
-            shards.long_since_us = Some(script.since_us);
+            (shards.long_since_us, shards.may_suspend) = (Some(script.since_us), true);
+            if let Some(flash) = process
+                .flash
+                .as_ref()
+                .filter(|_| long.rest.is_none() && !script.is_in_call())
+            {
+                shards
+                    .tokens
+                    .for_each(|shard| flash.tier.trim_in_script(shard));
+            }
             (
                 with_sink(form.unframed(), &mut long.reply, |sink| {
                     script.resume(slice_us, &mut shards, sink)

@@ -2,9 +2,11 @@
 
 use fulmar_commands::Replay;
 use fulmar_commands::server::ConnectionCommand;
+use fulmar_commands::table::Scope;
 use fulmar_commands::table::{CommandId, CommandSpec, Flags};
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::{CommandError, ReplySink};
+use fulmar_shard::Flash;
 use fulmar_shard::{Bug, Now, Outcome, ShardSet, UNASKED_BYTES_MAX, ValueSink};
 use fulmar_shard::{Shard, StagedChain};
 
@@ -236,6 +238,13 @@ impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
         let args = Pending::new(&argv, chains.iter_mut().map(Option::take).collect());
         shards.suspended = Some(Rest::Handler(Fiber::new(spec, args, shards.database, now)));
         Outcome::Done
+    }
+
+    /// Its strings were fetched before the transaction. But one may be gone if that has taken very long or very much memory.
+    fn prepare(&mut self, spec: &CommandSpec, args: &[&[u8]], shards: &mut HeldShards<'_, '_>) {
+        if self.dispatcher.disk.is_some() && spec.scope != Scope::Script {
+            Flash::give_up(&shards.stubs_of(spec, args), shards);
+        }
     }
 
     fn note_executed(&mut self, spec: &CommandSpec, args: &[&[u8]]) {

@@ -14,7 +14,9 @@ use super::stop::{
     COMMANDS_PER_TURN, Served, Stop, begin_serving, end_serving, stop_after, stop_for,
 };
 use crate::dispatch::Dispatcher;
+use crate::dispatch::flash::READ_AHEAD_COMMANDS;
 use crate::dispatch::halt::Halt;
+use crate::flash::Waiting;
 use crate::request::{Client, Context, Request};
 use crate::wire::form::ReplyForm;
 use crate::wire::pending::Pending;
@@ -99,9 +101,44 @@ impl MemcachedSession {
         while stop.is_none() && steps_count < COMMANDS_PER_TURN {
             stop = self.serve_some(input, (&mut consumed, &mut steps_count), context);
         }
+        if stop == Some(Stop::Wait) && context.dispatcher.take_read_ahead() {
+            self.read_ahead(&input[consumed..], context);
+        }
         end_serving(&mut self.client, context);
         let stop = stop.unwrap_or(Stop::Again);
         Served { consumed, stop }
+    }
+
+    /// Has the strings of the next commands read from flash, while the one before them waits for its own.
+    #[cold]
+    fn read_ahead(&self, mut input: &[u8], context: &mut Context<'_, '_>) {
+        let (mut decoder, limits) = (self.decoder, self.limits(context));
+        for _ in 0..2 * READ_AHEAD_COMMANDS {
+            let (decoded, used) = decoder.decode(input, &limits);
+            match decoded {
+                Decoded::Need => break,
+                Decoded::Item(command) => command.with_args(|args| {
+                    context.dispatcher.read_ahead(
+                        (spec_of(command.access), args),
+                        self.client.state.database,
+                        context.tokens,
+                    );
+                }),
+                _ => {}
+            }
+            input = &input[used..];
+        }
+        context
+            .dispatcher
+            .assign_reads(Waiting::Connection(context.id));
+    }
+
+    #[inline]
+    fn limits(&self, context: &Context<'_, '_>) -> Limits {
+        Limits {
+            value_bytes_max: context.dispatcher.process().config.value_bytes_max,
+            is_authenticated: self.client.state.is_authenticated(),
+        }
     }
 
     /// Executes the next commands on keys, whose items are prefetched together, and whatever ends their run.
@@ -117,10 +154,7 @@ impl MemcachedSession {
         {
             return Some(stop);
         }
-        let limits = Limits {
-            value_bytes_max: context.dispatcher.process().config.value_bytes_max,
-            is_authenticated: self.client.state.is_authenticated(),
-        };
+        let limits = self.limits(context);
         let (mut commands, mut keys) = (
             ArrayVec::<Ahead<'_>, PREFETCH_KEYS_MAX>::new(),
             PrefetchBatch::default(),

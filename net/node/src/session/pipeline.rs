@@ -10,7 +10,9 @@ use fulmar_engine::{Database, Key};
 use fulmar_protocol::resp::split_short;
 use fulmar_shard::{PREFETCH_KEYS_MAX, Placement, PrefetchBatch};
 
+use crate::dispatch::flash::READ_AHEAD_COMMANDS;
 use crate::dispatch::{Dispatcher, Prefetched};
+use crate::flash::Waiting;
 use crate::request::Context;
 use crate::shards::token::Tokens;
 
@@ -134,6 +136,26 @@ pub(super) fn prefetch(keys: &PrefetchBatch<'_>, context: &mut Context<'_, '_>) 
             context.tokens.shard(shard).cache().prefetch(keys.of(shard));
         }
     });
+}
+
+/// Has the strings of the next commands read from flash, while the one before them waits for its own.
+#[cold]
+pub(super) fn read_ahead(mut input: &[u8], database: Database, context: &mut Context<'_, '_>) {
+    for _ in 0..READ_AHEAD_COMMANDS / PREFETCH_KEYS_MAX {
+        let mut pipeline = Pipeline::default();
+        pipeline.read(input);
+        for command in pipeline.commands() {
+            context.dispatcher.read_ahead(
+                (command.spec, pipeline.args(command)),
+                database,
+                context.tokens,
+            );
+            input = &input[input.len() - command.bytes_left..];
+        }
+    }
+    context
+        .dispatcher
+        .assign_reads(Waiting::Connection(context.id));
 }
 
 /// Prefetches for those of up to [`PREFETCH_KEYS_MAX`] inputs that are exactly one command, in the first database.

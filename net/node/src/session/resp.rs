@@ -8,7 +8,7 @@ use fulmar_protocol::resp::{Decoded, Decoder, Slices, WireError};
 
 use super::affinity::Affinity;
 use super::incoming_body::IncomingBody;
-use super::pipeline::Pipeline;
+use super::pipeline::{Pipeline, read_ahead};
 use super::stop::{
     COMMANDS_PER_TURN, Served, Stop, begin_serving, end_serving, stop_after, stop_for, with_copy,
 };
@@ -61,6 +61,9 @@ impl RespSession {
             Some(stop) => stop,
             None => self.decode(input, &mut consumed, context),
         };
+        if stop == Stop::Wait && context.dispatcher.take_read_ahead() {
+            read_ahead(&input[consumed..], self.client.state.database, context);
+        }
         end_serving(&mut self.client, context);
         Served { consumed, stop }
     }

@@ -45,6 +45,7 @@ pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
         Event::Turn | Event::Step | Event::Fiber | Event::Cluster => return Stop::Again,
         Event::Memory => dispatcher.wait(Wake::Memory, id),
         Event::Key | Event::Lock => dispatcher.wait(Wake::Keys, id),
+        Event::Disk => dispatcher.wait_for_disk(id),
         Event::Tick => dispatcher.wait(Wake::Tick, id),
         Event::Replicas => dispatcher.wait_for_replicas(id),
         Event::Reply | Event::Element | Event::Rate => {}

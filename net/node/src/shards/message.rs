@@ -93,8 +93,8 @@ pub(crate) enum Attempt {
     Paused,
     /// It was not executed: a blocked client comes first.
     WaitsForKey,
-    /// It was not executed: a long command has its key.
-    WaitsForLock,
+    /// It was not executed: a long command has its key, or its string is on flash. Other clients' commands must not wait for it.
+    WaitsAlone,
     /// It was not executed: it is a long command.
     TakesLong,
 }
@@ -189,7 +189,7 @@ impl Batch {
                 Attempt::Done => self.replies.bytes.len(),
                 Attempt::NotOwned => NOT_EXECUTED,
                 Attempt::Paused => return false,
-                Attempt::WaitsForLock | Attempt::TakesLong => {
+                Attempt::WaitsAlone | Attempt::TakesLong => {
                     self.is_returned = true;
                     return false;
                 }

@@ -44,7 +44,7 @@ impl RecordsFile {
                 .merge(&text)
                 .map_err(|line| format!("line {line} of {path} is damaged; mend or remove it"))?,
             // A directory for snapshots that can't be used does not stop a server.
-Err(_) if host.modified(&self.path).is_none() => {}
+            Err(_) if host.modified(&self.path).is_none() => {}
             Err(error) => {
                 return Err(format!(
                     "cannot read {path}: {error}{}",

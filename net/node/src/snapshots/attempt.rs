@@ -1,6 +1,7 @@
 //! What the cores share while they write a snapshot.
 
 use std::sync::Mutex;
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
@@ -27,6 +28,8 @@ pub(crate) struct Attempt {
     pub(crate) format: fulmar_shard::snapshot::Format,
     pub(crate) file: Box<dyn NewSnapshot>,
     pub(crate) began: Time,
+    /// When it began to wait for the writes to flash.
+    pub(crate) flushed_at: OnceLock<Time>,
     pub(crate) bytes_count: AtomicU64,
     /// The cores that have not caught up yet for the first time. Until then the others wait: they would only write
     /// the same keys again and again.

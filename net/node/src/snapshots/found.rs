@@ -69,10 +69,24 @@ impl Found {
         found
     }
 
-    /// Prepares the shards for the records.
-    pub(crate) fn prepare(&self, shards: &mut [Shard]) {
+    /// See [`Summary::flash`].
+    pub(crate) fn flash(&self) -> Option<(u64, u64)> {
+        self.contents.as_ref()?.summary.flash
+    }
+
+    /// Prepares the shards for the records. `flash_id` is that of the node's flash file.
+    pub(crate) fn prepare(&self, shards: &mut [Shard], flash_id: Option<u64>) {
         if let Some(contents) = &self.contents {
             (shards.iter_mut()).for_each(|shard| shard.begin_loading(&contents.summary));
+        }
+        if self.flash().is_some_and(|(id, _)| Some(id) != flash_id) {
+            tracing::warn!(
+                "the snapshot's values on flash are left out: they need the same file in --flash-dir, and the same --flash-size"
+            );
+            // A full sync brings them back.
+            shards
+                .iter_mut()
+                .for_each(|shard| shard.load_only(&self.primaries));
         }
     }
 }

@@ -1,5 +1,6 @@
 //! A host in memory. Its clock moves only when a test says so, and it has no files and no other machines.
 
+use fulmar_engine::flash::Header;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSliceMut};
@@ -14,6 +15,7 @@ use crate::host::{
     Delivery, Descriptor, Disk, Files, Host, ListeningSocket, Machine, NewSnapshot, Operation,
     ProcessFacts, ReadAt, SnapshotFiles, Socket, UserData, Written, failure,
 };
+use crate::host::{DiskIo, FlashFiles};
 use crate::wire::replies::Replies;
 
 const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
@@ -32,6 +34,12 @@ impl Host for TestHost {
         Ok(())
     }
     fn note_stopping(&self) {}
+}
+
+impl FlashFiles for TestHost {
+    fn open_flash(&self, _: &Path, _: Header) -> io::Result<(Descriptor, Header)> {
+        Err(ErrorKind::Unsupported.into())
+    }
 }
 
 impl Clocks for TestHost {
@@ -195,6 +203,12 @@ pub(super) struct TestBackend {
 }
 
 impl Backend for TestBackend {
+    fn start_disk_io(&mut self, _: Descriptor, _: u64, _: DiskIo, _: u32) {}
+
+    fn take_disk_io(&mut self, _: usize) -> DiskIo {
+        unreachable!("it has no flash")
+    }
+
     fn accepted(&mut self, completion: &Completion) -> Box<dyn Socket> {
         Box::new(Handle(completion.result))
     }

@@ -193,6 +193,7 @@ fn config(shards: u16, is_member: bool) -> Config {
         value_bytes_max: 1 << 20,
         eviction: Eviction::Lru,
         compression_exempt: Vec::new(),
+        flash: None,
         shares: Vec::new(),
         prefix_separators: None,
         hot_key_rps: 0,

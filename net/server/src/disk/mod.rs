@@ -1,6 +1,7 @@
-//! Files: the node's directory, the thread that writes to it, snapshots, users and certificates.
+//! Files: the node's directory, the thread that writes to it, snapshots, flash, users and certificates.
 
 pub(crate) mod directory;
 pub(crate) mod files;
+mod flash;
 pub(crate) mod snapshots;
 pub(crate) mod writer;

@@ -87,6 +87,7 @@ pub(crate) fn config(secret: &[u8], join: Vec<SocketAddr>, directory: &Path) -> 
         client_buffer_bytes_max: 16 << 20,
         return_after_ms: None,
         compression_exempt: Vec::new(),
+        flash: None,
         shares: Vec::new(),
         prefix_separators: Some(":".to_owned()),
         hot_key_rps: 1_000,

@@ -67,6 +67,7 @@ consumers! {
     saver: Option<Box<crate::snapshot::Saver>>,
     copy_sources: crate::transfer::CopySources,
     locks: crate::locks::Locks,
+    flash: Option<std::sync::Arc<crate::Flash>>,
     watches: crate::watch::Watches,
     waiters: crate::waiters::Waiters,
     listeners: super::listeners::Listeners,

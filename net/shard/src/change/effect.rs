@@ -146,8 +146,9 @@ pub(crate) fn apply_effect(
         }
         None => apply_all(changes, |change| match change {
             ValueChange::Write { offset, bytes } => {
-                // It may have been hidden here before the effect came.
-                cache.peek(key, now).is_some() && cache.set_range(key, offset, bytes, now).is_ok()
+                // It may have been hidden here, or gone to flash, before the effect came.
+                cache.peek(key, now).is_some_and(|item| item.is_ready())
+                    && cache.set_range(key, offset, bytes, now).is_ok()
             }
             ValueChange::Deadline => cache.set_expiry(key, expiry, now) == Ok(true),
             ValueChange::Attributes(bytes) => (Encoded::of(bytes).decode(now))

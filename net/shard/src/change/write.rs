@@ -2,6 +2,7 @@
 
 use fulmar_cluster::replication::Role;
 use fulmar_cluster::{Range, Topology};
+use fulmar_engine::flash::Location;
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
 use fulmar_engine::{Attributes, Cache, Database, Draft, Expiry, IncrError, Key, StoreError};
 use fulmar_protocol::CommandError;
@@ -172,6 +173,23 @@ impl Shard {
                 self.report(KeyEvent::Expired, key);
             }
         }
+    }
+
+    /// Gives a key a string that is on flash. If that is lost by now, the key is missing.
+    pub(crate) fn store_on_flash(
+        &mut self,
+        key: &Key<'_>,
+        location: &Location,
+        kept: (Expiry, Attributes),
+        now: Now,
+    ) {
+        let _ = self.replace(key, Some(KeyEvent::Restore), now, |cache| {
+            Ok(if cache.set_on_flash(key, location, kept, now.time) {
+                Effect::Whole
+            } else {
+                Effect::Deleted
+            })
+        });
     }
 
     /// Stores a collection that is not empty.

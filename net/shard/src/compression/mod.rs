@@ -150,7 +150,7 @@ impl Shard {
             .is_some_and(|saver| saver.is_plain())
     }
 
-    fn is_syncing(&self, now: Now) -> bool {
+    pub(crate) fn is_syncing(&self, now: Now) -> bool {
         self.replication()
             .is_some_and(|one| one.is_being_filled(now.cluster_time()))
     }
@@ -247,7 +247,7 @@ impl Shard {
             }
         }
         own.rewrite
-            .note_evictions(self.cache.stats().evicted, report.written);
+            .note_evictions(self.cache.victims_count(), report.written);
         if !has_plain_strings(&self.cache) {
             let has_room = outlook.plan.is_some() && !outlook.is_tight;
             own.rewrite

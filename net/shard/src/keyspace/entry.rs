@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use fulmar_cluster::replication::{Fate, WriteId};
 use fulmar_engine::Version;
-use fulmar_engine::{Attributes, Collection, CollectionType, Expiry, Item, ItemValue, Key, Lease};
+use fulmar_engine::{Attributes, Collection, CollectionType, Expiry, Item, ItemValue, Key};
 use fulmar_protocol::CommandError;
 
 use super::{KeyList, failure};
@@ -65,6 +65,12 @@ fn string_of<'a>(item: &Item<'a>) -> Result<ItemValue<'a>, CommandError> {
         Some(value) => Ok(value),
         None => Err(CommandError::WrongType),
     }
+}
+
+/// Not inlined, since short plain strings would pay for the larger code.
+#[inline(never)]
+fn length_of(item: Item<'_>) -> Result<usize, CommandError> {
+    Ok(string_of(&item)?.len())
 }
 
 impl<'s, 'k> Entry<'s, 'k> {
@@ -295,7 +301,7 @@ impl<'s, 'k> Entry<'s, 'k> {
                 reply.bulk(&bytes[range(bytes.len())]);
             }
             _ => {
-                let range = range(string_of(&item)?.len());
+                let range = range(length_of(item)?);
                 self.reply_around(range, [&[], &[]], reply)?;
             }
         }
@@ -312,8 +318,11 @@ impl<'s, 'k> Entry<'s, 'k> {
         let is_long = range.len() >= LEASED_BYTES_MIN
             || range.len() >= SHORT_VALUE_BYTES && reply.written().len() >= self.copied_bytes_max();
         let bytes = reply.memory_for(range.len(), 1);
-        if is_long && bytes < usize::MAX && reply.takes_leases() {
-            let mut lease = self.lease();
+        if is_long
+            && bytes < usize::MAX
+            && reply.takes_leases()
+            && let Some(mut lease) = self.shard.cache.lease(&self.key, self.now.time)
+        {
             lease.narrow(range);
             let shard = self.shard.index();
             reply.bulk_leased(Leased { shard, lease }, around);
@@ -323,8 +332,10 @@ impl<'s, 'k> Entry<'s, 'k> {
             .then(|| self.reserve(bytes, Purpose::Reply))
             .transpose()
         {
-            // One string gets room on its way out as it did on its way in.
-            Err(_) if bytes < usize::MAX && reply.written().is_empty() => {
+            // One string gets room on its way out as it did on its way in. So do those from flash, which can't be leased.
+            Err(_)
+                if bytes < usize::MAX && (reply.written().is_empty() || reply.takes_leases()) =>
+            {
                 Some(self.reserve(bytes, Purpose::Work)?)
             }
             reserved => reserved?,
@@ -366,19 +377,15 @@ impl<'s, 'k> Entry<'s, 'k> {
 
     fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<Charge, CommandError> {
         let (lease, mut charge) = (
-            self.lease(),
+            self.shard
+                .cache
+                .hold(&self.key, self.now.time)
+                .expect("the key is live"),
             Charge::new(Account::Commands, &self.shard.budget),
         );
         let reserved = charge.reserve(bytes, purpose, self.shard);
         self.shard.cache.release(lease);
         reserved.map(|()| charge).or(Err(CommandError::OutOfMemory))
-    }
-
-    fn lease(&mut self) -> Lease {
-        self.shard
-            .cache
-            .lease(&self.key, self.now.time)
-            .expect("the key is live")
     }
 
     /// Replaces its value. Without an `event` the key counts as new, and the caller reports one.

@@ -31,7 +31,7 @@ use crate::{
 
 /// The keys of the shards that are held, in their selected database and at one time.
 pub struct Keyspace<'s> {
-    shards: &'s mut dyn ShardSet,
+    pub(crate) shards: &'s mut dyn ShardSet,
     now: Now,
     /// The memory of the command's copies of values.
     copies: Option<Charge>,
@@ -297,7 +297,8 @@ impl<'s> Keyspace<'s> {
                 let _charge = source.reserve_copies(1)?;
                 let value = source.peek_string()?.expect("the key is live");
                 // A compressed value frees less than it takes again.
-                let frees_as_much = stays_in_share && value.saved_bytes() == 0;
+                let frees_as_much =
+                    stays_in_share && value.saved_bytes() == 0 && !value.is_on_flash();
                 let writes = if frees_as_much {
                     Writes::Moving(2 * value.len())
                 } else {

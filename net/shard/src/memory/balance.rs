@@ -66,7 +66,7 @@ impl Allotment {
             free_bytes: cache.free_bytes(),
             untouched_bytes: bytes(stats.pages_total.saturating_sub(stats.pages_resident)),
             used_bytes: cache.used_bytes_ever(),
-            evicted: stats.evicted,
+            evicted: cache.victims_count(),
             idle_bytes: cache.oldest_idle_bytes(),
             is_giving: false,
         }

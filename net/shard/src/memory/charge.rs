@@ -23,11 +23,15 @@ pub enum Account {
     Snapshots,
     /// The values from which dictionaries are being learnt.
     Samples,
+    /// Strings that are being read from flash, or wait for their commands.
+    Flash,
+    /// The blocks of those reads, and the dictionaries of the strings on flash.
+    FlashFile,
 }
 
 impl Account {
     /// All accounts, with their names in metrics.
-    pub const ALL: [(Self, &str); 7] = [
+    pub const ALL: [(Self, &str); 9] = [
         (Self::Connections, "connections"),
         (Self::Commands, "commands"),
         (Self::Messages, "messages"),
@@ -35,6 +39,8 @@ impl Account {
         (Self::Replication, "replication"),
         (Self::Snapshots, "snapshots"),
         (Self::Samples, "samples"),
+        (Self::Flash, "flash"),
+        (Self::FlashFile, "flash_file"),
     ];
 }
 

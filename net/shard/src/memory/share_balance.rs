@@ -17,6 +17,7 @@ struct Part {
     bytes: usize,
     idle_bytes: u64,
     evicted_count: u64,
+    demoted_bytes: u64,
     is_at_limit: bool,
     /// What it has evicted since the report before, at the limit, for its own writes.
     wanted_bytes: usize,
@@ -91,14 +92,16 @@ impl Part {
         let (stats, bytes) = (cache.share_stats(share), |bytes| {
             usize::try_from(bytes).unwrap_or(usize::MAX)
         });
-        let evicted_bytes =
-            stats.evicted.saturating_sub(self.evicted_count) * (stats.bytes / stats.items.max(1));
+        let evicted_bytes = stats.evicted.saturating_sub(self.evicted_count)
+            * (stats.bytes / stats.items.max(1))
+            + stats.demoted_bytes.saturating_sub(self.demoted_bytes);
         // Otherwise the items may have gone for somebody else.
         let is_for_own = is_at_limit && self.owed_bytes == 0 && bytes(stats.bytes) >= self.bytes;
         *self = Self {
             bytes: bytes(stats.bytes),
             idle_bytes: cache.idle_bytes_of(share),
             evicted_count: stats.evicted,
+            demoted_bytes: stats.demoted_bytes,
             is_at_limit,
             wanted_bytes: if is_for_own { bytes(evicted_bytes) } else { 0 },
             owed_bytes: 0,

@@ -129,7 +129,7 @@ impl OldValues {
 }
 
 impl OldValue {
-    /// `None` if the key has something other than a short string.
+    /// `None` if the key has something other than a short string in memory.
     fn of(key: &Key<'_>, cache: &Cache, now: Time) -> Option<Self> {
         let key_end = key.bytes().len();
         let Some(item) = cache.peek_any(key, now) else {
@@ -144,7 +144,7 @@ impl OldValue {
         };
         let value = item
             .string()
-            .filter(|value| value.len() <= INLINE_ITEM_BYTES_MAX)?;
+            .filter(|value| value.len() <= INLINE_ITEM_BYTES_MAX && item.is_ready())?;
         let mut bytes = Vec::with_capacity(key_end + value.len());
         bytes.extend_from_slice(key.bytes());
         value.parts().for_each(|part| bytes.extend_from_slice(part));

@@ -1,14 +1,16 @@
 //! A shard's items in the form that replication uses.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use fulmar_cluster::Range;
 use fulmar_cluster::replication::Receipts;
 use fulmar_cluster::replication::{
-    Elements, ItemHead, ItemView, LogOffset, Pinned, StageId, Stamp, Store,
+    Elements, ItemHead, ItemView, LogOffset, Pinned, StageId, Stamp, Store, Wanted,
 };
 use fulmar_engine::{Cache, Expiry, Item, Key, KeyHasher, Time};
 
+use super::fetches::Wish;
 use super::names::{Names, WHOLE_DATABASES_COUNT};
 use super::old_values::OldValues;
 use super::pieces::{Arriving, Source};
@@ -38,6 +40,7 @@ pub struct ShardStore<'s> {
     /// How long the changes that are being applied were on their way: the time to live of their keys is
     /// shorter by this.
     pub late_ms: u64,
+    pub(super) wishes: RefCell<Vec<Wish>>,
 }
 
 impl ShardStore<'_> {
@@ -175,6 +178,27 @@ impl Store for ShardStore<'_> {
         };
         self.view(key, &item, visit);
         true
+    }
+
+    fn has_flash(&self) -> bool {
+        self.cache.flash_stats().items > 0
+    }
+
+    fn want(&self, range: Range, key: &[u8], wanted: Wanted) -> bool {
+        let key = self.key(range, key);
+        let Some(item) = self
+            .cache
+            .peek_any(&key, self.time)
+            .filter(|item| item.value().is_on_flash())
+        else {
+            return true;
+        };
+        if !item.is_ready() || wanted != Wanted::Soon {
+            self.wishes
+                .borrow_mut()
+                .push((key.database(), key.bytes().into(), wanted));
+        }
+        item.is_ready()
     }
 
     fn read_old(

@@ -32,6 +32,8 @@ pub enum Format {
     Plain = 1,
     /// With dictionaries and compressed strings.
     Compressed,
+    /// Also with the locations of strings on flash.
+    Flash,
 }
 
 /// A file that is read.
@@ -63,7 +65,7 @@ impl ReadAt for Vec<u8> {
 pub enum Damage {
     #[error("it is not a snapshot of Fulmar")]
     Foreign,
-    #[error("it has format version {0}, and this release reads up to {newest}", newest = Format::Compressed as u32)]
+    #[error("it has format version {0}, and this release reads up to {newest}", newest = Format::Flash as u32)]
     Newer(u32),
     #[error("its end is missing or damaged")]
     Truncated,
@@ -189,7 +191,7 @@ impl Contents {
     /// See [`Damage`].
     pub fn open(file: Box<dyn ReadAt>) -> Result<Self, Damage> {
         let (id, version) = read_id(&*file)?;
-        let format = [Format::Plain, Format::Compressed]
+        let format = [Format::Plain, Format::Compressed, Format::Flash]
             .into_iter()
             .find(|&one| one as u32 == version)
             .ok_or(Damage::Newer(version))?;

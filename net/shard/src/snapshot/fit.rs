@@ -87,14 +87,7 @@ impl Shard {
                 true,
             ),
         };
-        fit.dropped_count += u64::from(
-            skips
-                && lacks_room
-                && matches!(
-                    record.kind,
-                    Kind::String | Kind::Compressed | Kind::Collection
-                ),
-        );
+        fit.dropped_count += u64::from(skips && lacks_room && record.kind.is_whole());
         skips
     }
 

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use fulmar_cluster::{Range, RangeSet, ShardIndex};
+use fulmar_engine::flash::Location;
 use fulmar_engine::{Cache, Database, Dictionary, Eviction, Expiry, Freshness, Key, Shares, Time};
 
-use super::record::{Kind, Record, compressed};
+use super::record::{Kind, Record, compressed, location};
 use super::summary::{Stream, Summary};
 use crate::change::effect::apply_effect;
 use crate::transfer::{Assembler, ItemRecord};
@@ -38,10 +39,24 @@ impl Placed<'_> {
 
     /// How it changes the number of items.
     pub fn items_count(&self) -> i64 {
-        match self.record.kind {
-            Kind::String | Kind::Compressed | Kind::Collection => 1,
-            Kind::Delete => -1,
-            Kind::StringPart | Kind::CollectionPart | Kind::Edit => 0,
+        i64::from(self.record.kind.is_whole()) - i64::from(self.record.kind == Kind::Delete)
+    }
+
+    /// Where its string is, if that is on flash.
+    pub fn location(&self) -> Option<Location> {
+        (self.record.kind == Kind::OnFlash)
+            .then(|| location(self.record.body, self.dictionaries))?
+    }
+
+    /// The same record with that string.
+    pub fn with_string<'s>(&'s self, body: &'s [u8]) -> Placed<'s> {
+        Placed {
+            record: Record {
+                kind: Kind::String,
+                body,
+                ..self.record
+            },
+            ..*self
         }
     }
 }
@@ -161,6 +176,15 @@ impl Shard {
         }
     }
 
+    /// In a cluster, it then takes only these ranges.
+    pub fn load_only(&mut self, ranges: &RangeSet) {
+        self.replica.iter_mut().for_each(|replica| {
+            replica
+                .replication
+                .forget_restored(|range| !ranges.contains(range));
+        });
+    }
+
     /// Applies those records of a block that are for this shard.
     pub fn load(&mut self, records: &[Placed<'_>], now: Now) {
         let own: Vec<_> = records
@@ -184,6 +208,17 @@ impl Shard {
                 let is_loaded = match record.kind {
                     Kind::Compressed => self
                         .load_compressed(key, record, dictionaries, now)
+                        .is_some(),
+                    // If the log no longer has it, it is as good as evicted.
+                    Kind::OnFlash => location(record.body, dictionaries)
+                        .map(|location| {
+                            self.cache.set_on_flash(
+                                key,
+                                &location,
+                                item_of(record, now).parts(),
+                                now.time,
+                            )
+                        })
                         .is_some(),
                     _ => self.load_one((key, has_deadline), record, now),
                 };

@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use fulmar_engine::flash::Location;
 use fulmar_engine::{Compressed, Dictionary, Effort, KEY_BYTES_MAX};
 
 use crate::transfer::attributes::{Encoded, PRESENT};
@@ -31,6 +32,18 @@ pub(super) enum Kind {
     Delete,
     /// A whole string, as [`put_compressed`] writes it.
     Compressed,
+    /// A string on flash, as [`put_location`] writes it.
+    OnFlash,
+}
+
+impl Kind {
+    /// Whether it completes an item.
+    pub(super) fn is_whole(self) -> bool {
+        matches!(
+            self,
+            Self::String | Self::Collection | Self::Compressed | Self::OnFlash
+        )
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +95,7 @@ impl<'a> Record<'a> {
             5 => Kind::Edit,
             6 => Kind::Delete,
             7 => Kind::Compressed,
+            8 => Kind::OnFlash,
             _ => return None,
         };
         let (label, key) = (number(input)?, text(input)?);
@@ -124,6 +138,43 @@ pub(super) fn compressed<'a>(
         len: len?,
         block: body.into(),
     })
+}
+
+/// The same for a string on flash.
+pub(super) fn put_location(
+    location: &Location,
+    dictionaries: &mut Vec<Arc<Dictionary>>,
+    out: &mut Vec<u8>,
+) {
+    let dictionary = location
+        .dictionary
+        .as_ref()
+        .map_or(0, |one| 1 + place_among(dictionaries, one));
+    for number in [
+        location.position,
+        location.len as u64,
+        location.stored_len as u64,
+        location.checksum.into(),
+        dictionary,
+    ] {
+        put_number(number, out);
+    }
+}
+
+pub(super) fn location(mut body: &[u8], dictionaries: &[Arc<Dictionary>]) -> Option<Location> {
+    let [position, len, stored_len, checksum, dictionary] = [(); 5].map(|()| number(&mut body));
+    let dictionary = match usize::try_from(dictionary?).ok()? {
+        0 => None,
+        number => Some(Arc::clone(dictionaries.get(number - 1)?)),
+    };
+    Some(Location {
+        position: position?,
+        len: len?.try_into().ok()?,
+        stored_len: stored_len?.try_into().ok()?,
+        checksum: checksum?.try_into().ok()?,
+        dictionary,
+    })
+    .filter(Location::is_valid)
 }
 
 /// Adds the dictionary if it is missing.

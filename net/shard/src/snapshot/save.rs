@@ -11,7 +11,7 @@ use fulmar_engine::{Cache, Database, Dictionary, Item, Key, Time};
 
 use super::Format;
 use super::file::{BLOCK_HEADER_BYTES, BlockId};
-use super::record::{Kind, Label, Record, put_compressed};
+use super::record::{Kind, Label, Record, put_compressed, put_location};
 use super::summary::{FLUSH_KEYS, FLUSH_LABEL, Stream};
 use crate::change::Consumer;
 use crate::change::effect::{changes_attributes, changes_deadline};
@@ -90,21 +90,23 @@ impl Saver {
 
     /// Writes the next piece of an item's value. If more is left, that becomes `partial`.
     fn write_piece(&mut self, label: Label, item: &Item<'_>, mut cursor: ValueCursor, now: Now) {
-        let compressed = item.value().compressed().filter(|_| !self.is_plain());
-        let (body, has_more) = match &compressed {
-            Some(string) => {
-                self.body.clear();
-                put_compressed(string, &mut self.dictionaries, &mut self.body);
-                (&self.body[..], false)
+        self.body.clear();
+        let (kind, body) = if let Some(location) = item.location() {
+            put_location(&location, &mut self.dictionaries, &mut self.body);
+            (Kind::OnFlash, &self.body[..])
+        } else if let Some(string) = item.value().compressed().filter(|_| !self.is_plain()) {
+            put_compressed(&string, &mut self.dictionaries, &mut self.body);
+            (Kind::Compressed, &self.body[..])
+        } else {
+            match (
+                item.is_string(),
+                cursor.next_piece(item, STEP_BYTES, &mut self.body),
+            ) {
+                (true, (body, false)) => (Kind::String, body),
+                (true, (body, true)) => (Kind::StringPart, body),
+                (false, (body, false)) => (Kind::Collection, body),
+                (false, (body, true)) => (Kind::CollectionPart, body),
             }
-            None => cursor.next_piece(item, STEP_BYTES, &mut self.body),
-        };
-        let kind = match (item.is_string(), has_more) {
-            _ if compressed.is_some() => Kind::Compressed,
-            (true, false) => Kind::String,
-            (true, true) => Kind::StringPart,
-            (false, false) => Kind::Collection,
-            (false, true) => Kind::CollectionPart,
         };
         let item_record = ItemRecord::of(item);
         let encoded = item_record.encode_attributes(now.time);
@@ -114,7 +116,7 @@ impl Saver {
             ..Record::new(kind, label, item.key(), body)
         };
         record.encode(&mut self.block);
-        self.partial = has_more.then(|| (label, item.key().to_vec(), cursor));
+        self.partial = (!kind.is_whole()).then(|| (label, item.key().to_vec(), cursor));
     }
 
     fn step(&mut self, cache: &mut Cache, now: Now) {

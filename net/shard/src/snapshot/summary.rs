@@ -42,6 +42,8 @@ pub struct Summary {
     pub node: Option<NodeId>,
     /// The records of the function libraries.
     pub libraries: Vec<u8>,
+    /// With [`Format::Flash`]: the id of the flash file, and the head of its log.
+    pub flash: Option<(u64, u64)>,
     /// One for each shard.
     pub streams: Vec<Stream>,
 }
@@ -107,10 +109,15 @@ impl Summary {
         }
         self.seeds.iter().for_each(|&seed| put_number(seed, out));
         put_text(&self.libraries, out);
+        debug_assert_eq!(self.flash.is_some(), self.format == Format::Flash);
+        self.flash
+            .into_iter()
+            .flat_map(<[u64; 2]>::from)
+            .for_each(|number| put_number(number, out));
         let mut written = Vec::new();
         for stream in &self.streams {
             stream.encode(out);
-            if self.format == Format::Compressed {
+            if self.format != Format::Plain {
                 stream.encode_dictionaries(&mut written, out);
             }
         }
@@ -127,12 +134,17 @@ impl Summary {
             seeds: [a?, b?, c?, d?],
             node: (has_node? == 1).then_some(NodeId(node?)),
             libraries: text(input)?.to_vec(),
+            flash: if format == Format::Flash {
+                Some((number(input)?, number(input)?))
+            } else {
+                None
+            },
             streams: Vec::new(),
         };
         let mut read = Vec::new();
         while !input.is_empty() && summary.streams.len() < SHARDS_COUNT_MAX {
             let mut stream = Stream::decode(input)?;
-            if format == Format::Compressed {
+            if format != Format::Plain {
                 stream.decode_dictionaries(&mut read, input)?;
             }
             summary.streams.push(stream);

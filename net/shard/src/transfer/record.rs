@@ -105,6 +105,16 @@ impl ItemRecord {
         }
     }
 
+    pub(crate) fn parts(&self) -> (Expiry, Attributes) {
+        (
+            self.expiry(),
+            self.attributes
+                .as_deref()
+                .copied()
+                .unwrap_or(Attributes::NONE),
+        )
+    }
+
     fn expiry(&self) -> Expiry {
         self.deadline.map_or(Expiry::Never, Expiry::At)
     }

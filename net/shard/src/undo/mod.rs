@@ -11,6 +11,7 @@ mod restore;
 
 use std::ops::Range;
 
+use fulmar_engine::flash::Location;
 use fulmar_engine::{
     Attributes, Cache, Collection, CollectionType, Compressed, Database, Direction, Expiry, Item,
     Key, Text, Time,
@@ -76,6 +77,8 @@ enum Whole {
     Missing,
     /// Restored plain, a compressed one would take more memory than its deletion has freed.
     String(Option<Box<Attributes>>, Option<Box<Compressed<'static>>>),
+    /// Nothing, since the string was not fetched.
+    OnFlash(Box<(Attributes, Location)>),
     /// The changes that add all elements.
     Collection(CollectionType),
 }
@@ -230,6 +233,9 @@ impl UndoLog {
         self.records[self.current].whole = Some(if let Some(collection) = item.collection() {
             self.save_elements(&collection, 0..collection.len());
             Whole::Collection(collection.kind())
+        } else if let Some(location) = item.location().filter(|_| !item.is_ready()) {
+            self.add_piece(0, |_| {});
+            Whole::OnFlash(Box::new((item.attributes(), location)))
         } else {
             self.save_bytes(&[], item, 0..item.value().len());
             let compressed = item

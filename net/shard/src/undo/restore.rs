@@ -50,6 +50,9 @@ impl Shard {
                     self.cache.adopt_compressed(&key, &compressed);
                 }
             }
+            Some((Whole::OnFlash(saved), _)) => {
+                self.store_on_flash(&key, &saved.1, (expiry, saved.0), now);
+            }
             Some((Whole::Collection(kind), piece)) => {
                 entry.store_collection((kind, expiry), EVENT, |edit| edit.apply(piece))?;
             }
@@ -81,6 +84,7 @@ impl Shard {
         pieces: impl Iterator<Item = &'p [u8]>,
         now: Now,
     ) -> Result<(), CommandError> {
+        self.cache.give_up_value(&key);
         let Some(item) = self.cache.peek(&key, now.time) else {
             return Ok(());
         };

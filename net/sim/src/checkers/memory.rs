@@ -127,6 +127,17 @@ pub(crate) fn check_returned(process: &Process) -> Result<(), String> {
         ("pages", engine.pages_in_use),
         ("dictionaries", stats.dictionaries_count as u64),
         ("bytes for compression", engine.compression_bytes),
+        ("stubs", stats.shards.flash.items),
+        (
+            "bytes for flash",
+            process
+                .node
+                .buffer_bytes()
+                .iter()
+                .filter(|(name, _)| name.starts_with("flash"))
+                .map(|&(_, bytes)| bytes as u64)
+                .sum(),
+        ),
         ("leased bytes", engine.leased_bytes),
         ("bytes of incomplete values", engine.uncommitted_bytes),
         ("watched keys", stats.shards.watched_keys),

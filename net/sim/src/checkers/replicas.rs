@@ -12,8 +12,8 @@ use crate::world::Process;
 /// A TTL is sent as a duration, so a copy's deadline is later by the time on the way. No fault lasts this long.
 const DEADLINE_GAP_MS_MAX: u64 = 30_000;
 
-/// By database and key: the value, and its deadline in the time of the run.
-type Content = BTreeMap<(u8, Vec<u8>), (Vec<u8>, Option<u64>)>;
+/// By database and key: the value unless its record on flash is bad, and its deadline in the time of the run.
+type Content = BTreeMap<(u8, Vec<u8>), (Option<Vec<u8>>, Option<u64>)>;
 
 /// Says where they still differ.
 pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> Result<(), String> {
@@ -53,7 +53,12 @@ pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> 
                     .and_then(|(other, _)| other.get(name))
                     .map_or_else(
                         || may_be_missing(key),
-                        |other| other.0 == *value && is_close(other.1),
+                        |other| {
+                            (other.0.as_ref().zip(value.as_ref())).map_or_else(
+                                || timeline.setup.may_lose_flash(),
+                                |(one, other)| one == other,
+                            ) && is_close(other.1)
+                        },
                     )
             };
             if !copies.is_held_by(*node) || !copies.nodes().all(is_equal) {
@@ -61,7 +66,11 @@ pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> 
                     let (value, deadline) = content.get(name)?;
                     Some(format!(
                         "{:.300} until {deadline:?}",
-                        value.escape_ascii().to_string()
+                        value
+                            .as_deref()
+                            .unwrap_or(b"a bad record")
+                            .escape_ascii()
+                            .to_string()
                     ))
                 };
                 let all: Vec<Option<String>> = contents.values().map(shown).collect();
@@ -79,9 +88,13 @@ pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> 
 pub(super) fn content(process: &Process) -> Option<Content> {
     let mut content = Content::new();
     let mut add = |database, item: Item<'_>| {
-        let value = item
-            .collection()
-            .map_or_else(|| item.value().to_vec(), |all| describe(&all));
+        let value = match item.location().filter(|_| !item.is_ready()) {
+            Some(location) => process.read_flash(&location),
+            None => Some(
+                item.collection()
+                    .map_or_else(|| item.value().to_vec(), |all| describe(&all)),
+            ),
+        };
         let deadline = item
             .deadline()
             .map(|at| at.0.saturating_sub(process.boot_ms));

@@ -6,13 +6,14 @@ use std::fmt;
 use super::excuses::Excuse;
 
 /// The checkers, and how many verdicts each must give in a hundred seeds. That is about a tenth of the usual.
-const VERDICTS_MIN: [(&str, u64); 26] = [
+const VERDICTS_MIN: [(&str, u64); 27] = [
     ("batches", 1_000),
     ("counters", 500),
     ("dictionaries", 300),
     ("documents", 1_000),
     ("events", 1_000),
     ("expiry", 20),
+    ("flash", 300),
     ("guard", 30),
     ("history", 30_000),
     ("losses", 7),

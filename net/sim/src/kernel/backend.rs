@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use fulmar_node::Replies;
 use fulmar_node::host::{
-    Backend, BufferId, Completion, ConnectionId, Descriptor, Operation, Socket, failure,
+    Backend, BufferId, Completion, ConnectionId, Descriptor, DiskIo, Operation, Socket, failure,
 };
 
 use super::sockets::SimSocket;
@@ -31,6 +31,8 @@ pub(crate) struct SimBackend {
     sends: BTreeMap<ConnectionId, Replies>,
     /// Sends that wait for room, with their offsets.
     blocked: Vec<(StreamId, ConnectionId, usize)>,
+    /// With their offsets.
+    disk_io: BTreeMap<usize, (u64, DiskIo)>,
 }
 
 impl SimBackend {
@@ -42,6 +44,7 @@ impl SimBackend {
             receives: BTreeMap::new(),
             sends: BTreeMap::new(),
             blocked: Vec::new(),
+            disk_io: BTreeMap::new(),
         }
     }
 
@@ -237,6 +240,24 @@ impl Backend for SimBackend {
 
     fn watch(&mut self, _event_fd: Descriptor) {}
 
+    fn start_disk_io(&mut self, _fd: Descriptor, offset: u64, io: DiskIo, number: u32) {
+        let (id, mut state) = (ConnectionId::new(number, 0), self.kernel.lock());
+        assert!(
+            self.disk_io.insert(id.index(), (offset, io)).is_none(),
+            "its number is free"
+        );
+        let machine = state.cores[self.core.0].machine;
+        let us = state.flash_us(machine);
+        state.schedule(us, Event::Transferred(self.core, id));
+    }
+
+    fn take_disk_io(&mut self, number: usize) -> DiskIo {
+        self.disk_io
+            .remove(&number)
+            .expect("it is kept until its completion")
+            .1
+    }
+
     fn ring_doorbell(&mut self, doorbell_fd: Descriptor, _core: u32) {
         self.kernel
             .lock()
@@ -268,6 +289,16 @@ impl Backend for SimBackend {
             into.push(self.lend(datagram, signal(Operation::Datagram)));
         }
         let mut readable = std::mem::take(&mut core.readable);
+        for done in into
+            .iter_mut()
+            .filter(|one| one.user_data.operation() == Operation::Disk)
+        {
+            let (offset, io) = self
+                .disk_io
+                .get_mut(&done.user_data.id().index())
+                .expect("it has begun");
+            done.result = state.do_flash_io(state.cores[self.core.0].machine, *offset, io);
+        }
         state.rng.shuffle(&mut readable);
         for stream in readable {
             self.receive_from(state, stream, into);

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fulmar_engine::flash::Header;
+use fulmar_node::host::FlashFiles;
 use fulmar_node::host::{
     Addresses, Clocks, Descriptor, Disk, Files, Host, Machine, NewSnapshot, ProcessFacts, ReadAt,
     SnapshotFiles, Socket, Written,
@@ -69,6 +71,18 @@ impl Host for SimHost {
 
     /// The world asks the cores instead.
     fn note_stopping(&self) {}
+}
+
+impl FlashFiles for SimHost {
+    fn open_flash(&self, _: &Path, new: Header) -> io::Result<(Descriptor, Header)> {
+        Ok((
+            0,
+            *self.kernel.lock().machines[self.machine]
+                .flash
+                .header
+                .get_or_insert(new),
+        ))
+    }
 }
 
 impl Clocks for SimHost {

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use fastrand::Rng;
 use fulmar_node::host::Operation;
 
+use super::flash::FlashFile;
 use super::{CoreId, Event, MS, State, signal};
 
 /// The most machines, including that of the clients.
@@ -36,6 +37,7 @@ pub(crate) struct Machine {
     /// Its snapshot is damaged; and its node has asked to replace such a one without keeping it.
     pub(super) is_file_damaged: bool,
     pub(crate) has_replaced_damaged_file: bool,
+    pub(crate) flash: FlashFile,
     /// The node's directory.
     pub(crate) state: Option<Vec<u8>>,
     pub(crate) members: String,
@@ -60,6 +62,7 @@ impl Machine {
             full_disks_count: 0,
             is_file_damaged: false,
             has_replaced_damaged_file: false,
+            flash: FlashFile::default(),
             state: None,
             members: String::new(),
             files: BTreeMap::new(),

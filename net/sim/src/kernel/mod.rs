@@ -3,6 +3,7 @@
 //! Nodes and clients call in; the world takes the events out. No node's code runs while the state is locked.
 
 mod backend;
+pub(crate) mod flash;
 mod host;
 mod machine;
 mod snapshots;
@@ -45,6 +46,8 @@ pub(crate) enum Event {
     Datagram(SocketAddr, Vec<u8>),
     /// The disk of this core's machine has written what it was given.
     Written(CoreId),
+    /// This core's operation on the flash file ends.
+    Transferred(CoreId, ConnectionId),
 }
 
 /// An event that runs the code of a node or of a client.
@@ -146,6 +149,9 @@ impl Kernel {
                 Event::Connect(stream, core, id) => state.continue_connect(stream, core, id),
                 Event::Datagram(to, bytes) => state.deliver_datagram(to, bytes),
                 Event::Written(core) => state.finish_write(core),
+                Event::Transferred(core, id) => {
+                    state.complete(core, completion(Operation::Disk, id, 0));
+                }
             }
         }
     }

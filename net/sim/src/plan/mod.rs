@@ -85,6 +85,8 @@ pub(crate) struct Setup {
     /// That of the tenant's share; `None`: there are no shares.
     pub(crate) tenant_policy: Option<Eviction>,
     pub(crate) compression: Compression,
+    /// The disk for flash, which two of three nodes have.
+    pub(crate) flash: Option<Disk>,
     /// There is little memory, and a client keeps it full.
     pub(crate) is_memory_full: bool,
     /// What reading or writing an element costs. With a high cost, thousands of elements stand for millions.
@@ -113,6 +115,14 @@ pub(crate) enum Compression {
     Auto,
     /// As soon as there are values to learn from.
     Early,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Disk {
+    /// It loses nothing, and its file never fills.
+    Sound,
+    /// It fails in all ways, and its file is small.
+    Faulty,
 }
 
 /// One client, with a seed of its own so that it stays the same when others are left out.
@@ -170,6 +180,9 @@ impl Plan {
                 seed: rng.u64(..),
                 pause_ms: 20,
             }));
+        }
+        if setup.eviction.may_lose(true) && rng.u8(..3) == 0 {
+            setup.flash = Some(pick(rng, &[Disk::Sound, Disk::Faulty]));
         }
         // Large keys in the shortest steps would take too many turns.
         if clients
@@ -252,6 +265,7 @@ impl Setup {
             },
             tenant_policy: None,
             compression: Compression::Auto,
+            flash: None,
             is_memory_full: kind < 3 && nodes_count <= 3,
             element_us: pick(rng, &[1, 1, 10, 60]),
             brief_work_max: pick(rng, &[0, 4, 256, 2_048, 1 << 20]),
@@ -264,6 +278,11 @@ impl Setup {
             snapshot_ms: rng.bool().then(|| pick(rng, &[0, 1, 500])),
             loads_after_crash: false,
         }
+    }
+
+    /// A crash may come between a snapshot and the writes of its last strings.
+    pub(crate) fn may_lose_flash(&self) -> bool {
+        self.flash == Some(Disk::Faulty) || self.snapshot_ms.is_some() && self.loads_after_crash
     }
 
     /// Whether clients can use it like a single server throughout.

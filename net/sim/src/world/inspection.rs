@@ -1,7 +1,7 @@
 //! Looks at all nodes, ten times a second.
 
 use super::{INSPECT_US, REFERENCE, World};
-use crate::checkers::{memory, settling};
+use crate::checkers::{memory, require, settling};
 use crate::kernel::Due;
 
 /// The engines are checked at one in this many inspections, since that is slow.
@@ -23,6 +23,15 @@ impl World<'_> {
             if stats.dictionaries_count > 1 && stats.shards.engine.compressed_items > 0 {
                 scene.judge("dictionaries", |_, _| {
                     memory::check_dictionaries(process, &stats)
+                });
+            }
+            // Its count shows that strings are read from the disk.
+            if let Some((_, disk)) = stats.flash.filter(|(_, disk)| disk.reads.count() > 0) {
+                scene.judge("flash", |_, _| {
+                    require(
+                        disk.failed_reads == 0 || scene.setup.may_lose_flash(),
+                        || format!("{} reads of a sound disk have failed", disk.failed_reads),
+                    )
                 });
             }
             if stats.persistence.is_on {

@@ -5,6 +5,7 @@
 //! ```
 
 mod faults;
+mod flash;
 mod inspection;
 mod process;
 
@@ -102,6 +103,7 @@ impl World<'_> {
         let alone = Setup {
             is_cluster: false,
             is_memory_full: false,
+            flash: None,
             has_core_ports: false,
             element_us: 0,
             brief_work_max: usize::MAX / 2,
@@ -262,6 +264,9 @@ impl World<'_> {
             why,
             now,
         );
+        if process.has_flash {
+            flash::demote_some(process, kernel);
+        }
         for item in probe::take_evicted() {
             if self.scene.setup.tenant_policy.is_some() {
                 self.scene.judge("shares", |_, _| {

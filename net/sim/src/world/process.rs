@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fulmar_cluster::{FormatLevel, NodeId, ShardIndex, Zone};
+use fulmar_engine::flash::Location;
+use fulmar_node::FlashConfig;
 use fulmar_node::status::ClusterView;
 use fulmar_node::{
     Boot, ClusterConfig, Config, ConfigChange, Core, Endpoint, Io, Listener, MemberParts, Node,
@@ -20,6 +22,7 @@ use crate::kernel::thread::{self, BUSY_US_MIN, Break, Thread};
 use crate::kernel::{
     CLUSTER_NAME, CoreId, Due, Kernel, MS, SimBackend, SimDatagrams, SimDisk, SimHost, SimListener,
 };
+use crate::plan::Disk;
 use crate::plan::{Compression, DRAIN_MS_MAX, REPLICA_LAG_MS_MAX, Setup};
 
 /// A core that finds no news waits twice as long each time before its next turn, up to this.
@@ -30,6 +33,8 @@ pub(crate) struct Process {
     pub(crate) node: Rc<Node>,
     pub(super) name: Option<NodeId>,
     pub(crate) memory_bytes_max: u64,
+    pub(super) has_flash: bool,
+    machine: (Kernel, usize),
     /// What its clock has shown at the start of the run.
     pub(crate) boot_ms: u64,
     /// It was asked to leave.
@@ -74,7 +79,8 @@ impl Process {
             machine.ip
         };
         let config = config(setup, launch, SocketAddr::new(ip, 0));
-        let memory_bytes_max = config.memory_bytes_max;
+        let (memory_bytes_max, has_flash) = (config.memory_bytes_max, config.flash.is_some());
+        kernel.lock().machines[machine].flash.is_faulty = setup.flash == Some(Disk::Faulty);
         let ports = Ports {
             resp: config.port,
             http: config.http_port,
@@ -115,6 +121,8 @@ impl Process {
             name: own,
             boot_ms: kernel.lock().machines[machine].boot_ms,
             memory_bytes_max,
+            has_flash,
+            machine: (kernel.clone(), machine),
             is_draining: false,
             view: None,
             snapshots: Snapshots::default(),
@@ -123,6 +131,12 @@ impl Process {
             shards_count: cores.into(),
             bug,
         }
+    }
+
+    pub(crate) fn read_flash(&self, location: &Location) -> Option<Vec<u8>> {
+        self.machine.0.lock().machines[self.machine.1]
+            .flash
+            .string_at(location)
     }
 
     pub(crate) fn shards(&self) -> impl Iterator<Item = ShardIndex> + use<> {
@@ -243,6 +257,18 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
         value_bytes_max: 1 << 20,
         eviction: setup.eviction,
         compression_exempt: Vec::new(),
+        flash: setup
+            .flash
+            .filter(|_| launch.machine % 3 != 1)
+            .map(|disk| FlashConfig {
+                directory: "flash".into(),
+                bytes_max: if disk == Disk::Sound {
+                    1 << 40
+                } else {
+                    16 << 20
+                },
+                write_limit: None,
+            }),
         shares: Vec::from_iter(setup.tenant_policy.map(|policy| {
             tenant_rule("", policy, setup)
                 .parse()

@@ -16,6 +16,7 @@ pub(in crate::replication) struct SendContext<'a> {
     pub(in crate::replication) touches: &'a Touches,
     pub(in crate::replication) store: &'a dyn Store,
     pub(in crate::replication) has_old_values: bool,
+    pub(in crate::replication) has_flash: bool,
     pub(in crate::replication) is_for_cut: bool,
     pub(in crate::replication) limits: &'a Limits,
     pub(in crate::replication) format_level: FormatLevel,

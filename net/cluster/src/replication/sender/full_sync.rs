@@ -83,9 +83,15 @@ impl FullSync {
     }
 
     pub(super) fn next_key(&self) -> Option<&[u8]> {
-        let rest = &self.found[self.found_at..];
-        let (length, rest) = rest.split_first_chunk::<LENGTH_BYTES>()?;
-        Some(&rest[..usize::from(u16::from_le_bytes(*length))])
+        self.next_keys().next()
+    }
+
+    pub(super) fn next_keys(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.found[self.found_at..];
+        std::iter::from_fn(move || {
+            let length = rest.split_off(..LENGTH_BYTES)?.try_into().ok()?;
+            rest.split_off(..usize::from(u16::from_le_bytes(length)))
+        })
     }
 
     pub(super) fn skip_key(&mut self) {

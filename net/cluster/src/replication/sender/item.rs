@@ -4,7 +4,7 @@ use arrayvec::ArrayVec;
 
 use super::batch::{Batch, SendContext};
 use crate::replication::limits::{ELEMENT_COST_BYTES, SET_BYTES_MAX, SET_PARTS_MAX};
-use crate::replication::{Elements, EntryKind, ItemHead, ItemView, LogOffset};
+use crate::replication::{Elements, EntryKind, ItemHead, ItemView, LogOffset, Wanted};
 use crate::{Range, Seq, Term};
 
 /// The result of sending a key.
@@ -12,11 +12,28 @@ use crate::{Range, Seq, Term};
 pub(super) enum Sent {
     /// Its value was sent, or the fact that it doesn't exist.
     Whole,
-    /// Its value, of this length, is too long for one entry; nothing was sent.
+    /// Its value, of this length, is too long for one entry, or on flash; nothing was sent.
     Long(usize),
 }
 
 impl SendContext<'_> {
+    /// See [`Store::want`](crate::replication::Store::want).
+    #[inline]
+    pub(super) fn want(&self, range: Range, key: &[u8], wanted: Wanted) -> bool {
+        !self.has_flash || self.store.want(range, key, wanted)
+    }
+
+    /// Whether a value that fits one entry must be fetched first. A long one is fetched by its transfer.
+    #[inline]
+    pub(super) fn awaits_short(&self, range: Range, key: &[u8], wanted: Wanted) -> bool {
+        self.has_flash
+            && self
+                .store
+                .head(range, key)
+                .is_some_and(|head| head.value_bytes <= SET_BYTES_MAX)
+            && !self.want(range, key, wanted)
+    }
+
     /// Sends a key's value unless it is long.
     pub(super) fn send_item(
         &self,
@@ -38,10 +55,11 @@ impl SendContext<'_> {
                 stamp,
                 ..
             } = item.head;
-            if value_bytes > SET_BYTES_MAX {
+            if value_bytes > SET_BYTES_MAX || !self.want(range, key, Wanted::Soon) {
                 sent = Sent::Long(value_bytes);
                 return;
             }
+            self.want(range, key, Wanted::NoMore);
             let mut parts = ArrayVec::<&[u8], SET_PARTS_MAX>::new();
             for part in item.parts {
                 if parts.try_push(part).is_err() {

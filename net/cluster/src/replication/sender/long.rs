@@ -8,6 +8,7 @@
 //!   prefix. One that is replaced starts over.
 //! - A string that is replaced is pinned and sent to its end; then the key is sent again. Starting over instead
 //!   would never end if it is replaced faster than it can be sent.
+//! - A string on flash waits here for its read, however short it is.
 //! - Eviction and expiry are not in the log, but then the item is gone.
 //!
 //! A transfer delays the position of its range, and the values of about its size behind it.
@@ -17,8 +18,8 @@ use super::batch::{Batch, SendContext};
 use super::item::Sent;
 use super::sync_permit::SyncPermit;
 use super::transfers::{Origin, Progress, Transfer};
-use crate::replication::limits::{ELEMENT_COST_BYTES, PART_BYTES_MAX};
-use crate::replication::{Elements, EntryKind, ItemView, Lane, LogOffset, Store};
+use crate::replication::limits::{ELEMENT_COST_BYTES, PART_BYTES_MAX, READ_AHEAD_KEYS};
+use crate::replication::{Elements, EntryKind, ItemView, Lane, LogOffset, Store, Wanted};
 use crate::{Range, Seq, Term};
 
 impl FollowerSender {
@@ -90,6 +91,17 @@ impl FollowerSender {
                 if bytes_max == 0 {
                     break;
                 }
+                let is_pinned = transfer
+                    .progress
+                    .as_ref()
+                    .is_some_and(|one| one.pinned.is_some());
+                if !is_pinned && !context.want(transfer.range, &key, Wanted::Now) {
+                    self.transfers
+                        .in_lane(lane)
+                        .take(READ_AHEAD_KEYS)
+                        .for_each(|(range, key)| _ = context.want(range, key, Wanted::Soon));
+                    break;
+                }
                 self.next_lane = (lane + 1) % Lane::COUNT;
                 let (range, term, bytes_before) = (transfer.range, transfer.term, batch.bytes);
                 let step = context.send_parts(&key, transfer, bytes_max, batch);
@@ -102,6 +114,7 @@ impl FollowerSender {
                     Step::Ended(value_bytes) => {
                         let lane = context.lane(Origin::Change, value_bytes);
                         self.transfers.finish(&key, lane);
+                        context.want(range, &key, Wanted::NoMore);
                     }
                     Step::Gone => {
                         self.transfers.restart(&key);

@@ -14,7 +14,8 @@ use super::full_sync::{FullSync, Walk};
 use super::sync_permit::SyncPermit;
 use super::transfers::Origin;
 use crate::Range;
-use crate::replication::EntryKind;
+use crate::replication::limits::READ_AHEAD_KEYS;
+use crate::replication::{EntryKind, Wanted};
 
 impl FollowerSender {
     /// Sends more of the full sync, if this follower is being filled. Returns where that sync would go on.
@@ -48,6 +49,12 @@ impl FollowerSender {
                 self.has_reached = true;
                 break;
             };
+            if context.awaits_short(range, key, Wanted::Now) {
+                sync.next_keys()
+                    .take(READ_AHEAD_KEYS)
+                    .for_each(|key| _ = context.awaits_short(range, key, Wanted::Soon));
+                break;
+            }
             if !batch.keys.contains(context.log, range, key) {
                 self.send_value(context, (range, term), key, Origin::Sync, batch);
             }

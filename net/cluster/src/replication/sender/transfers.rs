@@ -100,6 +100,12 @@ impl Transfers {
         self.lanes[lane].front().cloned()
     }
 
+    pub(super) fn in_lane(&self, lane: usize) -> impl Iterator<Item = (Range, &[u8])> {
+        self.lanes[lane]
+            .iter()
+            .map(|key| (self.by_key[key].range, &**key))
+    }
+
     /// Queues a key in `lane`, unless it has a transfer already.
     pub(super) fn want(
         &mut self,

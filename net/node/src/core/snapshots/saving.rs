@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use fulmar_cluster::ShardIndex;
 use fulmar_shard::snapshot::{Format, Occasion, Summary, encode_header};
@@ -24,6 +24,8 @@ const OVERRUN_BYTES: (usize, usize) = (4 << 20, 256 << 20);
 /// While commands wait for several shards, all cores pause in every other period of this length.
 const PERIOD_US: u64 = 128;
 
+/// How long the last snapshot waits for the writes to flash.
+const FLUSH_MS_MAX: u64 = 2_000;
 const ENDLESS: &str = "values are replaced faster than they can be saved";
 const TOO_SLOW: &str = "the disk is too slow for the writes that arrive";
 
@@ -110,7 +112,9 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
     .map_err(|error| describe(&error, dispatcher))?;
     let attempt = Attempt {
         id: process.host.random(),
-        format: if process.learner.dictionaries_count() > 0 {
+        format: if process.flash.is_some() {
+            Format::Flash
+        } else if process.learner.dictionaries_count() > 0 {
             Format::Compressed
         } else {
             Format::Plain
@@ -127,6 +131,7 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
             .collect(),
         is_closed: AtomicBool::new(false),
         ending: Mutex::new(None),
+        flushed_at: OnceLock::new(),
         changes_count: 0.into(),
         memory: Mutex::new(Charge::new(Account::Snapshots, &process.budget)),
         watchdog: Mutex::new(Watchdog::new(dispatcher.now().time)),
@@ -238,6 +243,17 @@ impl Attempt {
         if !indices().all(|index| matches!(step(tokens.shard(index)), Ok(true))) {
             return;
         }
+        let is_flash_written = indices()
+            .filter(|&index| !tokens.shard(index).flush_flash())
+            .count()
+            == 0;
+        // The writes to flash would end with the process.
+        if !is_flash_written
+            && process.is_stopping()
+            && now.time.0 < self.flushed_at.get_or_init(|| now.time).0 + FLUSH_MS_MAX
+        {
+            return;
+        }
         let finish = |index| {
             self.changes_count
                 .fetch_add(tokens.shard(index).changes_count(), Relaxed);
@@ -259,6 +275,10 @@ impl Attempt {
             seeds: process.snapshots.seeds,
             node: process.cluster.as_ref().map(|shared| shared.own),
             libraries: dispatcher.scripts.library_records(),
+            flash: process
+                .flash
+                .as_ref()
+                .map(|flash| (flash.tier.log.header.id, flash.tier.log.head())),
             streams,
         };
         self.append(summary.seal(self.id));

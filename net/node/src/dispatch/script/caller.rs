@@ -13,7 +13,7 @@ use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_script::Host;
 use fulmar_shard::Outcome;
-use fulmar_shard::{Bug, Now, ShardMask, ShardSet, Single, ValueSink};
+use fulmar_shard::{Bug, Fetched, Now, ShardMask, ShardSet, Single, ValueSink};
 
 use super::long_call::{self, LongCall};
 use super::memory::ScriptMemory;
@@ -53,7 +53,7 @@ pub(super) struct Caller<'a, 't, 'n> {
 /// Why a script's command is not executed.
 enum Stop {
     Refuse(CommandError),
-    /// For a shard, or for its own end.
+    /// For a shard, for the disk, or for its own end.
     Wait,
 }
 
@@ -206,6 +206,18 @@ impl Caller<'_, '_, '_> {
             Some((shard, _)) => self.require(shard)?,
             None => self.require_all(spec, args)?,
         }
+        if let Some(flash) = &process.flash {
+            match flash.tier.fetch_late(
+                &self.shards.stubs_of(spec, args),
+                self.shards.may_suspend,
+                self.shards,
+                self.now.time,
+            ) {
+                Fetched::All => {}
+                Fetched::Later => return Err(Stop::Wait),
+                Fetched::TooLong => return Err(CommandError::OutOfMemory.into()),
+            }
+        }
         if process.monitors.are_some() {
             let argv = Argv { args, staged: &[] };
             let from = (self.shards.database, &"lua" as _);
@@ -291,7 +303,7 @@ impl Caller<'_, '_, '_> {
             // Most of the time of these goes into making Lua's values, and a pop must know that the script has room for them.
             let only_copies =
                 spec.returns_data(args) && (spec.may_take_steps || spec.only_drains());
-            if !only_copies && !reply.nests_pairs() {
+            if self.shards.may_suspend && !only_copies && !reply.nests_pairs() {
                 let fiber = Fiber::new(spec, Pending::of(args), self.shards.database, self.now);
                 self.long_call = Some(LongCall::Running(fiber, is_recorded.then_some(shard)));
                 return true;

@@ -44,6 +44,10 @@ impl<'n> Suspended<'n> {
         process.host.clock_us().saturating_sub(self.since_us)
     }
 
+    pub(crate) fn is_in_call(&self) -> bool {
+        self.long_call.is_some()
+    }
+
     /// The error with which it must end now, if any.
     pub(crate) fn ending(&self, process: &Process) -> Option<&'static str> {
         let (watchdog, elapsed_us) = (&process.scripts.watchdog, self.elapsed_us(process));

@@ -38,7 +38,7 @@ impl EncodeMetric for Histograms {
 }
 
 /// Each bucket contains two steps: up to 1, 4, 16 ... microseconds.
-fn buckets(durations: &Durations) -> Vec<(f64, u64)> {
+pub(super) fn buckets(durations: &Durations) -> Vec<(f64, u64)> {
     let mut buckets: Vec<(f64, u64)> = (0..DURATIONS_COUNT - 1)
         .step_by(2)
         .map(|place| {

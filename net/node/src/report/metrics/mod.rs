@@ -5,6 +5,7 @@
 
 mod cluster;
 mod durations;
+mod flash;
 mod prefixes;
 mod shares;
 mod snapshots;
@@ -253,6 +254,7 @@ pub(crate) fn render(process: &Process, user: Option<&User>) -> String {
     register_hot_keys(process, user, &mut registry);
     prefixes::register(process, user, &mut registry);
     shares::register(process, registry.sub_registry_with_prefix("share"));
+    flash::register(process, registry.sub_registry_with_prefix("flash"));
     cluster::register(process, registry.sub_registry_with_prefix("cluster"));
     if process.config.snapshots.is_some() {
         snapshots::register(

@@ -50,8 +50,12 @@ impl Job for Retry {
             return attempt;
         };
         self.event = event;
-        self.deadline
-            .take_if(|_| matches!(event, Event::Step | Event::Replicas | Event::Lock));
+        self.deadline.take_if(|_| {
+            matches!(
+                event,
+                Event::Step | Event::Replicas | Event::Lock | Event::Disk
+            )
+        });
         let deadline = || context.waits_since().plus_ms(FORWARD_MS_MAX);
         if event == Event::Cluster && context.now() >= *self.deadline.get_or_insert_with(deadline) {
             return Err(CommandError::TryAgain.into());

@@ -5,7 +5,7 @@ use fulmar_protocol::CommandError;
 use fulmar_shard::{Access, Outcome};
 
 use super::retry::Retry;
-use crate::dispatch::halt::{Attempt, Event};
+use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::request::{Client, Context, Job, Stage};
 use crate::wire::form::{ReplyForm, with_sink};
 use crate::wire::pending::Pending;
@@ -58,6 +58,24 @@ impl Job for Slices {
             .any(|shard| context.tokens.shard(shard).has_locks())
         {
             dispatcher.await_locks(spec, &sliced.next_args(), &mask, context.tokens)?;
+        }
+        if dispatcher.disk.is_some() {
+            let args = sliced.next_args();
+            match dispatcher.await_strings(&[(spec, &args)], client.state.database, context.tokens)
+            {
+                // It is too late for one error, so each key gets it.
+                Err(Halt::Refuse(error)) if sliced.is_begun() => {
+                    let is_over = with_sink(form, context.output.replies(), |sink| {
+                        sliced.refuse_slice(&error, sink)
+                    });
+                    return if is_over {
+                        Ok(())
+                    } else {
+                        Err(Event::Turn.into())
+                    };
+                }
+                awaited => awaited?,
+            }
         }
         // Keys that have moved since the last slice are not deleted here, since that would only remove a copy.
         if let (true, Some(nodes)) = (spec.is_write(), dispatcher.nodes()) {

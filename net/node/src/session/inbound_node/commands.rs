@@ -367,6 +367,10 @@ impl InboundNodeSession {
                 context.dispatcher.wait(Wake::Keys, context.id);
                 return Ok(Some(State::Waiting));
             }
+            Err(Halt::Wait(Event::Disk)) => {
+                context.dispatcher.wait_for_disk(context.id);
+                return Ok(Some(State::Waiting));
+            }
             Err(Halt::Wait(_)) => return Ok(Some(State::Waiting)),
             // The sender has a newer topology.
             Err(Halt::Return(ForwardStatus::Moved | ForwardStatus::Down)) if sent_in > epoch => {

@@ -23,6 +23,8 @@ const AHEAD_MS_MAX: u64 = 2_000;
 
 /// How late a batch may get while its shard makes room by compressing. A quarter of `--max-replica-lag-ms` is a bound, too.
 const HELD_MS_MAX: u64 = 200;
+/// The same while it waits for flash. After a little more its primary would take it for dead.
+const FLASH_HELD_MS_MAX: u64 = 400;
 
 impl InboundNodeSession {
     /// The header at the front of `input`, and the shard for which it is, whose token is then held.
@@ -80,6 +82,16 @@ impl InboundNodeSession {
             Ok(opened) => opened,
             Err(stop) => return stop,
         };
+        if late_ms < FLASH_HELD_MS_MAX
+            && context
+                .tokens
+                .shard(shard)
+                .sync_awaits_flash(context.dispatcher.now())
+        {
+            self.lateness.note_held(context.now());
+            context.dispatcher.wait(Wake::Disk, context.id);
+            return Some(Stop::Wait);
+        }
         context.dispatcher.note_written(shard);
         match apply_batch(
             (&header, input),

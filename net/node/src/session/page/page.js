@@ -146,6 +146,10 @@ const tables = {
     ["types", "typeNames", plain], ["with TTL", "ttl_share", percent], ["reads/s", "reads", count],
     ["hit ratio", "hit_ratio", percent], ["writes/s", "writes", count], ["evictions/s", "evictions", count],
   ]),
+  tiers: table("tiers", "", "hits", [
+    ["tier", "name", plain], ["keys", "keys", count], ["data", "bytes", bytes], ["size", "max_bytes", bytes], ["hits", "hits", count],
+    ["read p50", "p50_us", micros], ["read p99", "p99_us", micros], ["written", "written_bytes", bytes],
+  ]),
   shares: table("shares", "", "bytes", [
     ["share", "name", plain], ["policy", "policy", plain], ["memory", "bytes", bytes], ["minimum", "min_bytes", bytes], ["maximum", "max_bytes", bytes],
     ["keys", "keys", count], ["reads/s", "reads", count], ["hit ratio", "hit_ratio", percent], ["with twice the memory", "doubled_hit_ratio", percent],
@@ -209,7 +213,7 @@ function show(data) {
   byId("policy").textContent = better ? `With --eviction ${better.policy} there would be ${percent(better.fewer_misses)} fewer misses.` : "";
   byId("saved").textContent = data.saved_bytes ? `Compression saves ${bytes(data.saved_bytes)}.` : "";
   showTreemap(data.prefixes);
-  byId("shares").parentElement.hidden = data.shares.length === 0;
+  for (const id of ["tiers", "shares"]) byId(id).parentElement.hidden = data[id].length === 0;
   Object.entries(tables).forEach(([field, draw]) => draw(data[field]));
 }
 

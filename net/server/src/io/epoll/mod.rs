@@ -11,6 +11,7 @@
 //! Timers are descriptors (`timerfd`), which are set once per deadline. With a time-out for each wait, every
 //! turn would need a new timer in the kernel.
 
+mod disk_threads;
 mod received;
 mod socket;
 
@@ -21,8 +22,8 @@ use std::sync::Arc;
 
 use fulmar_node::Replies;
 use fulmar_node::host::{
-    Backend, BufferId, Completion, ConnectionId, Operation, Socket as NodeSocket, TIMERS, UserData,
-    timer_index,
+    Backend, BufferId, Completion, ConnectionId, DiskIo, Operation, Socket as NodeSocket, TIMERS,
+    UserData, timer_index,
 };
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
@@ -33,6 +34,7 @@ use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
 };
 
+use self::disk_threads::DiskThreads;
 use self::received::Received;
 use self::socket::{Outgoing, Socket, borrow, send_some};
 use super::sockets::KernelSocket;
@@ -95,6 +97,7 @@ pub(crate) struct Epoll {
     /// Operations that were complete as soon as they were started.
     done: Vec<Completion>,
     is_busy: bool,
+    disk: Option<Box<DiskThreads>>,
     timers: [OwnedFd; TIMERS.len()],
     doorbells: Arc<[OwnedFd]>,
     own_doorbell: usize,
@@ -130,6 +133,7 @@ impl Epoll {
             received: Received::new(),
             done: Vec::new(),
             is_busy: false,
+            disk: None,
             timers: timers.try_into().expect("one of each"),
             doorbells,
             own_doorbell,
@@ -535,6 +539,19 @@ impl Backend for Epoll {
         }
     }
 
+    fn start_disk_io(&mut self, fd: RawFd, offset: u64, io: DiskIo, number: u32) {
+        self.disk
+            .get_or_insert_with(|| Box::new(DiskThreads::new()))
+            .start(fd, (number, offset, io), &self.doorbells[self.own_doorbell]);
+    }
+
+    fn take_disk_io(&mut self, number: usize) -> DiskIo {
+        self.disk
+            .as_mut()
+            .and_then(|disk| disk.take(number))
+            .expect("it has completed")
+    }
+
     fn ring_doorbell(&mut self, doorbell_fd: RawFd, _peer: u32) {
         // All doorbells are open as long as there is a core.
         notify(borrow(doorbell_fd));
@@ -556,6 +573,7 @@ impl Backend for Epoll {
         self.is_busy = false;
         self.received.start_turn();
         into.append(&mut self.done);
+        self.disk.iter_mut().for_each(|disk| disk.completions(into));
         // The sockets of the last turn come first, and among them those for which there was no room.
         let (listed, mut served) = (self.readable.len(), 0);
         while served < listed && self.received.room().is_some() {

@@ -9,7 +9,7 @@
 //!    completion until [`Ring::recycle`].
 //! 3. The kernel reads a timer's time when it takes the entry. The time is in a box until then.
 //! 4. The kernel reads the address of a connect when it takes the entry. The address is in `connecting` until
-//!    the completion.
+//!    the completion. So is the memory of a file's read or write in `disk_io`.
 //! 5. `in_flight` counts the operations that will still complete. [`Ring::close`] waits until there are none.
 //!    If some are left after a while, their memory is leaked and not freed.
 //!
@@ -25,6 +25,7 @@ mod batching;
 mod buffers;
 mod check;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, RawFd};
@@ -32,8 +33,8 @@ use std::time::{Duration, Instant};
 
 use fulmar_node::Replies;
 use fulmar_node::host::{
-    Backend, BufferId, Clocks, Completion, ConnectionId, Operation, Socket, TIMERS, UserData,
-    timer_index,
+    Backend, BufferId, Clocks, Completion, ConnectionId, DiskIo, Operation, Socket, TIMERS,
+    UserData, timer_index,
 };
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{CancelBuilder, Fd, SubmitArgs, TimeoutFlags, Timespec};
@@ -73,6 +74,7 @@ pub struct Ring {
     has_late_sends: bool,
     timers: Box<[Timespec; TIMERS.len()]>,
     connecting: Vec<(ConnectionId, Box<SockAddr>)>,
+    disk_io: BTreeMap<usize, DiskIo>,
     in_flight: usize,
     batching: Batching,
     created: Instant,
@@ -121,6 +123,7 @@ impl Ring {
             has_late_sends: false,
             timers: Box::new([Timespec::new(); TIMERS.len()]),
             connecting: Vec::new(),
+            disk_io: BTreeMap::new(),
             in_flight: 0,
             batching: Batching::default(),
             created: Instant::now(),
@@ -326,6 +329,34 @@ impl Backend for Ring {
         let readable = u32::from(libc::POLLIN.cast_unsigned());
         let entry = opcode::PollAdd::new(Fd(event_fd), readable).multi(true);
         self.push(&entry.build().user_data(user_data.bits()));
+    }
+
+    fn start_disk_io(&mut self, fd: RawFd, offset: u64, io: DiskIo, number: u32) {
+        let (id, len) = (
+            ConnectionId::new(number, 0),
+            u32::try_from(io.blocks().len()).expect("about a MiB at most"),
+        );
+        assert!(
+            !self.disk_io.contains_key(&id.index()),
+            "its number is free"
+        );
+        let entry = match self.disk_io.entry(id.index()).or_insert(io) {
+            DiskIo::Read(buffer) => opcode::Read::new(Fd(fd), buffer.as_mut_ptr(), len)
+                .offset(offset)
+                .build(),
+            // A file system may wait for its journal first.
+            DiskIo::Write(segment) => opcode::Write::new(Fd(fd), segment.blocks().as_ptr(), len)
+                .offset(offset)
+                .build()
+                .flags(Flags::ASYNC),
+        };
+        self.push(&entry.user_data(UserData::new(Operation::Disk, id).bits()));
+    }
+
+    fn take_disk_io(&mut self, number: usize) -> DiskIo {
+        self.disk_io
+            .remove(&number)
+            .expect("it is kept until its completion")
     }
 
     fn ring_doorbell(&mut self, doorbell_fd: RawFd, core: u32) {

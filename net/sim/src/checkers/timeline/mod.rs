@@ -108,10 +108,10 @@ impl Timeline {
         }
     }
 
-    /// Only a full node evicts, and only what its policy allows.
+    /// Only a full node or a faulty disk evicts, and only what its policy allows.
     pub(crate) fn note_eviction(&mut self, item: Evicted, now: u64) -> Verdict {
-        let is_allowed =
-            self.setup.is_memory_full && self.setup.eviction.may_lose(item.has_deadline);
+        let is_allowed = (self.setup.is_memory_full || item.is_stub && self.setup.may_lose_flash())
+            && self.setup.eviction.may_lose(item.has_deadline);
         require(is_allowed, || {
             format!("{} was evicted", item.key.escape_ascii())
         })?;

@@ -1,0 +1,72 @@
+"""A disk that is damaged, full, failing or hung costs hits, and nothing else."""
+
+import random
+import subprocess
+import time
+
+from checks import check
+from flash.cold import COUNT, ONCE, existing, file_of, flash_flags, info, present, value, wait_for, write
+from harness import require, wait_until
+from keeping.snapshots import crashing
+from resp import Connection, encode
+
+
+def injecting(flags, call, what):
+    """The threads of epoll make system calls that strace can change. The first one of the process is for the header."""
+    wrapper = ["strace", "-D", "-f", "-o", "/dev/null", "--seccomp-bpf", "-P", str(file_of(flags)), "-e", f"trace={call}", "-e", f"inject={call}:{what}:when=2+"]
+    return {**flags, "io": "epoll", "wrapper": wrapper}
+
+
+def wait_for_line(server, text):
+    wait_until(lambda: text in server.log_tail(), 10, f"the log says '{text}'")
+
+
+@check(timeout=90, **ONCE)
+def the_file_is_private_bounded_and_checked(context):
+    with flash_flags(flash_size="20000000") as flags, context.serve(**flags) as server, Connection(server.port) as link:
+        write(link, range(COUNT))
+        status = file_of(flags).stat()
+        require(status.st_mode & 0o777 == 0o600 and status.st_size <= 20_000_000, f"the file is {status}")
+        for more, text in ([flags["flash_dir"], "16MiB"], "another server"), ([f"{flags['flash_dir']}/other", "900TiB"], "lower --flash-size"):
+            second = subprocess.run([context.server, "serve", "--port", "0", "--http-port", "0", "--flash-dir", more[0], "--flash-size", more[1]],
+                                    capture_output=True, text=True, timeout=20, check=False)
+            require(second.returncode == 1 and text in second.stderr, second.stderr)
+        with file_of(flags).open("r+b") as file:
+            for place in random.Random(1).sample(range(4_096, status.st_size), 1_000):
+                file.seek(place)
+                file.write(b"?")
+        found = present(link, range(COUNT))
+        wait_for(link, "flash_failed_reads", 100)
+        require(link.ok("DBSIZE") <= len(found), "the keys of bad records stay")
+        wait_for_line(server, "a record is damaged")
+
+
+@check(timeout=90, **ONCE)
+def errors_are_misses(context):
+    for call, error, line in ("pread64", "EIO", "cannot read"), ("pwrite64", "ENOSPC", "No space left"):
+        with flash_flags() as flags, crashing(context, **injecting(flags, call, f"error={error}")) as server, Connection(server.port) as link:
+            write(link, range(COUNT))
+            require(COUNT / 4 < len(present(link, range(COUNT))) < COUNT / 2, "not just the values in memory are left")
+            wait_for_line(server, line)
+
+
+@check(timeout=90, **ONCE)
+def memory_is_served_while_the_disk_hangs(context):
+    with (flash_flags() as flags, crashing(context, **injecting(flags, "pread64", "delay_enter=12s")) as server, Connection(server.port) as link,
+          Connection(server.port) as waiting):
+        write(link, range(COUNT))
+        cold = existing(link, range(COUNT))[:100]
+        waiting.send(encode("MGET", *(f"cold:{number}" for number in cold)))
+        require(link.ok("GET", f"cold:{COUNT - 1}") == value(COUNT - 1), "a value in memory is missing")
+        replies = waiting.reply()
+        require(None in replies and all(one in (None, value(number)) for one, number in zip(replies, cold, strict=True)), "they are no misses")
+        wait_for_line(server, "does not answer in time")
+
+
+@check(timeout=90, **ONCE)
+def the_write_limit_holds(context):
+    began = time.monotonic()
+    with flash_flags(flash_write_limit="1MB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
+        write(link, range(COUNT))
+        wait_for(link, "flash_written_bytes", 900_000)
+        require(info(link, "flash_written_bytes") < (time.monotonic() - began + 1.2) * 1e6, "it has written more")

@@ -1,0 +1,166 @@
+//! Making stubs. A victim is demoted within the allocation that evicts it, so all policies and shares apply unchanged.
+
+use crate::cache::write::Resolved;
+use crate::cache::{Cache, counter};
+use crate::flash::{Location, Stub};
+use crate::item::{Layout, Meta, key_of};
+use crate::limits::{FLASH_KEY_BYTES_MAX, FLASH_VALUE_BYTES};
+use crate::probe::{self, Evicted};
+use crate::slab::{Bin, ClassId, Handle};
+use crate::{Attributes, Expiry, Key, Time};
+
+/// A string that expires sooner is not worth a write.
+const LIFE_MS_MIN: u64 = 60_000;
+
+impl Cache {
+    /// Demotes a key's string although it is no victim, and even a short one unless it is a number; false if that is impossible. For tests.
+    pub fn demote_now(&mut self, key: &Key<'_>) -> bool {
+        self.find(key).is_some_and(|handle| {
+            self.may_evict(handle)
+                && self
+                    .item(handle)
+                    .plain_slice()
+                    .is_none_or(|text| !text.is_empty() && counter::parse(text).is_none())
+                && self.demote(handle).is_some()
+        })
+    }
+
+    /// Gives a key a string that is in the log already; false if it is not, or there is no room.
+    pub fn set_on_flash(
+        &mut self,
+        key: &Key<'_>,
+        location: &Location,
+        (expiry, mut attributes): (Expiry, Attributes),
+        now: Time,
+    ) -> bool {
+        self.delete(key, now);
+        let Resolved::Deadline(deadline) = self.resolve_with(expiry, None, &mut attributes) else {
+            return true;
+        };
+        let mut store = || {
+            self.check_lengths(key, location.len).ok()?;
+            let stub = self.flash.as_mut()?.stub_of(location)?;
+            let (layout, class) = Self::stub_layout(key, self.extensions(deadline, &attributes))?;
+            let handle = self.allocate(self.bin_for(key, class)).ok()?;
+            self.write_stub((key, handle), &layout, stub, &attributes);
+            self.publish(key, handle, None, deadline).ok()
+        };
+        let is_stored = store().is_some();
+        if !is_stored {
+            probe::report_eviction(|| Evicted {
+                key: key.bytes().to_vec(),
+                has_deadline: deadline.is_some(),
+                is_stub: true,
+            });
+        }
+        is_stored
+    }
+
+    /// False if a victim has to be evicted.
+    #[inline(never)]
+    pub(in crate::cache) fn demote_victim(&mut self, handle: Handle) -> bool {
+        let item = self.item(handle);
+        item.value().len() >= *FLASH_VALUE_BYTES.start()
+// Otherwise its stub would save next to nothing.
+&& item.stored().len() >= 4 * Stub::BYTES
+&& item.deadline().is_none_or(|at| at.0.saturating_sub(self.latest.0) >= LIFE_MS_MIN)
+&& self.demote(handle).is_some()
+    }
+
+    fn demote(&mut self, old: Handle) -> Option<()> {
+        let (item, meta) = (self.item(old), self.slab.meta(old));
+        (item.string()?.len() <= *FLASH_VALUE_BYTES.end()
+            && item.stub().is_none()
+            && !meta.has(Meta::LEASED)
+            && !meta.is_hidden())
+        .then_some(())?;
+        let (deadline, attributes) = (item.deadline(), item.attributes());
+        let (mut name, (range, hash)) = ([0; FLASH_KEY_BYTES_MAX], self.range_and_hash(old));
+        let name = name.get_mut(..item.key().len())?;
+        name.copy_from_slice(key_of(&self.slab, old));
+        let key = &Key::new(name, range, hash);
+        (key.database().0 < self.config.databases_count && self.may_lose(key, deadline.is_some()))
+            .then_some(())?;
+
+        let (layout, class) = Self::stub_layout(key, meta.0 & (Meta::TTL | Meta::ATTRIBUTES))?;
+        let (bin, bytes) = (self.bin_for(key, class), self.bytes_of(&item));
+        let Some((new, stub)) = self.write_record((key, old), bin) else {
+            self.flash.as_mut()?.stats.skipped += 1;
+            return None;
+        };
+        self.flash.as_mut()?.stats.demoted += 1;
+        self.count_demotion(bin.share, bytes);
+        self.write_stub((key, new), &layout, stub, &attributes);
+        self.publish(key, new, Some(old), deadline).ok()?;
+        self.slab
+            .set_meta(new, self.slab.meta(new).without(Meta::USED));
+        Some(())
+    }
+
+    /// Returns a chunk of `bin`, and what belongs into it.
+    fn write_record(&mut self, (key, old): (&Key<'_>, Handle), bin: Bin) -> Option<(Handle, Stub)> {
+        self.flash.as_ref().filter(|tier| {
+            tier.writer
+                .has_room(self.item(old).stored().len(), &tier.log)
+        })?;
+        let (new, mut tier) = (self.allocate_stub(bin)?, self.flash.take()?);
+        let stub = tier.write(key.bytes(), &self.item(old).value());
+        self.flash = Some(tier);
+        if stub.is_none() {
+            self.slab.set_meta(new, self.slab.meta(old));
+            self.slab.free(new);
+        }
+        Some((new, stub?))
+    }
+
+    /// This moves nothing, and evicts only a stub.
+    fn allocate_stub(&mut self, bin: Bin) -> Option<Handle> {
+        if self.slab.free_chunks_count(bin) == 0
+            && self.slab.has_many_stubs(bin.share)
+            && self.evict_next(bin)
+        {
+            return self.slab.allocate(bin);
+        }
+        self.slab.allocate(bin).or_else(|| {
+            self.can_restore_reserve()
+                .then(|| self.slab.allocate_beyond(bin))?
+        })
+    }
+
+    /// `None` if the key is too long.
+    pub(in crate::cache) fn stub_layout(
+        key: &Key<'_>,
+        extensions: u32,
+    ) -> Option<(Layout, ClassId)> {
+        let layout = Layout::new(key.bytes().len(), Stub::BYTES, extensions | Meta::ENCODED);
+        Some((
+            layout,
+            ClassId::fitting_stub(layout.bytes())
+                .filter(|_| layout.key_len <= FLASH_KEY_BYTES_MAX)?,
+        ))
+    }
+
+    fn write_stub(
+        &mut self,
+        (key, handle): (&Key<'_>, Handle),
+        layout: &Layout,
+        stub: Stub,
+        attributes: &Attributes,
+    ) {
+        self.slab.set_meta(
+            handle,
+            Meta::item(layout.key_len, Stub::BYTES, layout.flags),
+        );
+        layout.write_key(&mut self.slab, handle, key.bytes());
+        self.write_attributes(handle, attributes);
+        self.rewrite_stub(handle, stub);
+        self.count_encoded(handle, 1);
+    }
+
+    pub(super) fn rewrite_stub(&mut self, handle: Handle, stub: Stub) {
+        let at = Layout::of(&self.slab, handle, self.slab.meta(handle)).value_at();
+        self.slab
+            .bytes_mut(handle, at, Stub::BYTES)
+            .copy_from_slice(&stub.encode());
+    }
+}

@@ -1,0 +1,123 @@
+//! Strings on flash.
+
+mod model;
+
+use fulmar_engine::limits::PAGE_BYTES;
+use fulmar_engine::{Eviction, Expiry, Time};
+use model::{NOW, Rig, value};
+
+const LATER: Expiry = Expiry::At(Time(1 << 20));
+
+fn name(number: usize) -> Vec<u8> {
+    format!("key:{number:028}").into_bytes()
+}
+
+fn fill(
+    rig: &mut Rig,
+    numbers: std::ops::Range<usize>,
+    len: impl Fn(usize) -> usize,
+    expiry: Expiry,
+) {
+    for number in numbers {
+        let _ = rig.cache.set(
+            &rig.cache.key(&name(number)),
+            &value(number, len(number)),
+            expiry,
+            NOW,
+        );
+        rig.turn();
+    }
+}
+
+#[test]
+fn no_value_is_wrong_or_old() {
+    let hits_of = |seed| {
+        let mut input = vec![0; 9_000];
+        fastrand::Rng::with_seed(seed).fill(&mut input[1..]);
+        model::run(&input[1..]) + model::run(&input)
+    };
+    assert!((0..40).map(hits_of).sum::<u64>() > 2_000);
+}
+
+#[test]
+fn ten_times_the_memory_is_kept() {
+    for eviction in [Eviction::Lru, Eviction::S3Fifo, Eviction::VolatileLru] {
+        let (mut rig, len) = (Rig::new(16 << 20, 200 << 20, eviction), |number| {
+            1_000 + number * 7_919 % 15_000
+        });
+        fill(&mut rig, 0..20_000, len, LATER);
+        rig.cache.check_integrity();
+        assert!(
+            rig.cache.len() > 19_900,
+            "{eviction:?} {:?}",
+            rig.cache.flash_stats()
+        );
+        assert_eq!(rig.get(&name(500)), Some(value(500, len(500))));
+        let beside_key = rig
+            .cache
+            .footprint(&rig.cache.key(&name(500)), NOW)
+            .map(|bytes| bytes - name(500).len());
+        assert_eq!(beside_key, Some(48));
+    }
+}
+
+#[test]
+fn the_second_read_brings_a_value_back() {
+    let mut rig = Rig::new(4 << 20, 32 << 20, Eviction::Lru);
+    fill(&mut rig, 0..5_000, |_| 2_000, LATER);
+    for is_stub in [true, true, false] {
+        assert_eq!(rig.cache.has_stub(&rig.cache.key(&name(1))), is_stub);
+        assert_eq!(rig.get(&name(1)), Some(value(1, 2_000)));
+    }
+    assert_eq!(
+        rig.cache
+            .peek(&rig.cache.key(&name(1)), NOW)
+            .and_then(|item| item.deadline()),
+        Some(Time(1 << 20))
+    );
+}
+
+#[test]
+fn short_protected_and_expiring_values_stay_away() {
+    let cases = [
+        (Eviction::Lru, 511, LATER),
+        (Eviction::Lru, 900, Expiry::At(Time(59_000))),
+        (Eviction::VolatileLru, 900, Expiry::Never),
+        (Eviction::Never, 900, LATER),
+    ];
+    for (eviction, len, expiry) in cases {
+        let mut rig = Rig::new(4 << 20, 32 << 20, eviction);
+        fill(&mut rig, 0..12_000, |_| len, expiry);
+        assert_eq!((rig.cache.len() < 9_000, rig.log.head()), (true, 0));
+    }
+}
+
+#[test]
+fn stubs_end_with_their_records_and_take_half_of_the_memory_at_most() {
+    let mut rig = Rig::new(4 << 20, 4 << 20, Eviction::Lru);
+    fill(&mut rig, 0..20_000, |_| 1_000, LATER);
+    assert!((3_900..4_200).contains(&rig.cache.flash_stats().items));
+    let mut rig = Rig::new(4 << 20, 64 << 20, Eviction::Lru);
+    fill(&mut rig, 0..80_000, |_| 600, LATER);
+    let percent = 100 * 80 * rig.cache.flash_stats().items
+        / (rig.cache.stats().pages_in_use * PAGE_BYTES as u64);
+    assert!((45..56).contains(&percent), "{percent}");
+}
+
+#[test]
+fn stubs_outlast_a_flood_that_the_disk_does_not_take() {
+    let mut rig = Rig::new(4 << 20, 32 << 20, Eviction::Lru);
+    fill(&mut rig, 0..9_000, |_| 2_000, LATER);
+    for number in 9_000..60_000 {
+        rig.cache
+            .set(
+                &rig.cache.key(&name(number)),
+                &value(1, [40, 3_000][number % 2]),
+                LATER,
+                NOW,
+            )
+            .expect("it evicts");
+    }
+    assert!(rig.cache.flash_stats().skipped > 20_000);
+    assert!((0..7_000).all(|number| rig.cache.has_stub(&rig.cache.key(&name(number)))));
+}

@@ -1,0 +1,207 @@
+//! Lets commands wait for their strings on flash.
+
+use fulmar_cluster::ShardIndex;
+use fulmar_commands::table::{CommandId, CommandSpec, Scope};
+use fulmar_engine::{Database, Key};
+use fulmar_protocol::CommandError;
+use fulmar_shard::{Fetched, Flash, Placement, Shard, Stubs};
+
+use super::Dispatcher;
+use super::halt::{Attempt, Event};
+use super::held_shards::HeldShards;
+use super::waits::Wake;
+use crate::flash::Waiting;
+use crate::host::ConnectionId;
+use crate::process::Process;
+use crate::shards::token::Tokens;
+
+/// So many commands behind one that waits have their strings read meanwhile.
+pub(crate) const READ_AHEAD_COMMANDS: usize = 64;
+
+/// Replicas get a new deadline together with its string.
+const REDATING: [CommandId; 4] = [
+    CommandId::named("expire"),
+    CommandId::named("pexpire"),
+    CommandId::named("expireat"),
+    CommandId::named("pexpireat"),
+];
+
+/// A script is taken to read the keys that it declares.
+fn needs_strings(spec: &CommandSpec, args: &[&[u8]], process: &Process) -> bool {
+    spec.scope == Scope::Script
+        || (spec.reads_strings)(args)
+        || REDATING.contains(&spec.id)
+            && process
+                .config
+                .cluster
+                .as_ref()
+                .is_some_and(|cluster| cluster.replicas > 0)
+}
+
+/// The keys whose strings a command needs.
+fn read_keys<'k>(
+    spec: &CommandSpec,
+    args: &[&'k [u8]],
+    (database, placement): (Database, &Placement<'_>),
+    process: &Process,
+) -> impl Iterator<Item = (ShardIndex, Key<'k>)> {
+    let reads = needs_strings(spec, args, process);
+    spec.keys_in(args)
+        .take_while(move |_| reads)
+        .map(move |key| {
+            let (shard, key) = placement.place(key);
+            (shard, key.in_database(database))
+        })
+}
+
+fn is_stub((shard, key): &(ShardIndex, Key<'_>), tokens: &mut Tokens<'_>) -> bool {
+    tokens.holds(*shard) && tokens.shard(*shard).cache().has_stub(key)
+}
+
+impl<'n> Dispatcher<'n> {
+    /// Waits for the strings of a command on one shard. `key` is its first.
+    #[inline(never)]
+    pub(super) fn await_strings_in(
+        &mut self,
+        (spec, args): (&'static CommandSpec, &[&[u8]]),
+        (shard, key): (ShardIndex, &Key<'_>),
+        tokens: &mut Tokens<'n>,
+    ) -> Attempt {
+        if !spec.has_one_key {
+            return self.await_strings(&[(spec, args)], key.database(), tokens);
+        }
+        tokens.shard(shard).trim_flash();
+        let only = [(shard, *key)];
+        if needs_strings(spec, args, self.process) && is_stub(&only[0], tokens) {
+            self.fetch(&only, tokens)?;
+            Flash::use_all(&only, tokens);
+        }
+        Ok(())
+    }
+
+    /// The same for commands that are executed together on the held shards.
+    #[inline(never)]
+    pub(crate) fn await_strings<'k>(
+        &mut self,
+        commands: &[(&'static CommandSpec, impl AsRef<[&'k [u8]]>)],
+        database: Database,
+        tokens: &mut Tokens<'n>,
+    ) -> Attempt {
+        tokens.for_each(Shard::trim_flash);
+        let (mut stubs, mut of_scripts, mut databases) =
+            (Vec::new(), Vec::new(), database.0..database.0 + 1);
+        for (spec, args) in commands {
+            if const { [CommandId::named("select"), CommandId::named("swapdb")] }.contains(&spec.id)
+            {
+                databases = 0..self.process.databases().count;
+            }
+            let keys = databases.clone().flat_map(|number| {
+                read_keys(
+                    spec,
+                    args.as_ref(),
+                    (Database(number), &self.placement),
+                    self.process,
+                )
+            });
+            if spec.scope == Scope::Script {
+                &mut of_scripts
+            } else {
+                &mut stubs
+            }
+            .extend(keys.filter(|key| is_stub(key, tokens)));
+        }
+        stubs.sort_unstable_by_key(|(_, key)| (key.range(), key.bytes()));
+        stubs.dedup_by_key(|(_, key)| (key.range(), key.bytes()));
+        // A script can also fetch its strings one by one.
+        if of_scripts.is_empty()
+            || self.try_fetch(&[&stubs[..], &of_scripts].concat(), tokens)? == Fetched::TooLong
+        {
+            self.fetch(&stubs, tokens)?;
+        }
+        Flash::release(&of_scripts, tokens);
+        Flash::use_all(&stubs, tokens);
+        Ok(())
+    }
+
+    fn fetch(&mut self, stubs: &Stubs<'_>, tokens: &mut Tokens<'n>) -> Attempt {
+        match self.try_fetch(stubs, tokens)? {
+            Fetched::TooLong => Err(CommandError::OutOfMemory.into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn try_fetch(&mut self, stubs: &Stubs<'_>, tokens: &mut Tokens<'n>) -> Result<Fetched, Event> {
+        let now = self.now().time;
+        let fetched = self.disk.as_mut().map_or(Fetched::All, |disk| {
+            disk.file
+                .tier
+                .fetch(stubs, false, tokens, now, &mut |fetch| {
+                    disk.asked.push(fetch);
+                })
+        });
+        if fetched == Fetched::Later {
+            Err(Event::Disk)
+        } else {
+            Ok(fetched)
+        }
+    }
+
+    /// Asks for the strings of a command that will soon be executed, in the shards whose tokens are free.
+    pub(crate) fn read_ahead(
+        &mut self,
+        (spec, args): (&CommandSpec, &[&[u8]]),
+        database: Database,
+        tokens: &mut Tokens<'n>,
+    ) {
+        let Some(disk) = &mut self.disk else { return };
+        for (shard, key) in read_keys(spec, args, (database, &self.placement), self.process) {
+            if tokens.try_take(shard) {
+                disk.asked
+                    .extend(disk.file.tier.read_ahead(tokens.shard(shard), &key));
+            }
+        }
+    }
+
+    /// Has a connection served again when the reads have ended that were just asked for. Without any it waits for those of others, and polls.
+    pub(crate) fn wait_for_disk(&mut self, id: ConnectionId) {
+        let Some(disk) = &mut self.disk else { return };
+        disk.may_read_ahead = !disk.asked.is_empty();
+        disk.assign(Waiting::Connection(id));
+        let wake = if disk.may_read_ahead || disk.has_backlog() {
+            Wake::Tick
+        } else {
+            Wake::Disk
+        };
+        self.wait(wake, id);
+    }
+
+    /// Whether that connection should [read ahead](Self::read_ahead). If it has asked for nothing new, it has done so before.
+    #[inline]
+    pub(crate) fn take_read_ahead(&mut self) -> bool {
+        self.disk
+            .as_mut()
+            .is_some_and(|disk| std::mem::take(&mut disk.may_read_ahead))
+    }
+
+    pub(crate) fn assign_reads(&mut self, waiting: Waiting) {
+        self.disk.iter_mut().for_each(|disk| disk.assign(waiting));
+    }
+}
+
+impl HeldShards<'_, '_> {
+    /// Those keys of a command whose strings it may read from flash.
+    pub(crate) fn stubs_of<'k>(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&'k [u8]],
+    ) -> Vec<(ShardIndex, Key<'k>)> {
+        read_keys(
+            spec,
+            args,
+            (self.database, &self.placement),
+            self.publisher.process,
+        )
+        .filter(|key| is_stub(key, self.tokens))
+        .collect()
+    }
+}

@@ -1,0 +1,290 @@
+//! Fetches the strings on flash that a command needs, before it runs. Its handler then can't tell them from others.
+
+use std::sync::Arc;
+
+use fulmar_engine::flash::{Availability, Fetch, Log, Queue};
+use fulmar_engine::{Cache, Key, Time};
+use fulmar_protocol::CommandError;
+
+use crate::change::Consumer;
+use crate::{
+    Account, Budget, Change, Charge, Held, Keyspace, Now, Purpose, Shard, ShardIndex, Shortage,
+};
+
+/// A command waits while the fetched strings of others have this fraction of the memory limit. Reading ahead stops at half of it.
+const FETCHED_DIVISOR: usize = 16;
+/// One command's strings may have this fraction.
+const COMMAND_DIVISOR: usize = 4;
+/// Fewer bytes are counted without making room first.
+const RESERVED_BYTES_MIN: usize = 64 << 10;
+/// What a fetch takes beside its string.
+const FETCH_BYTES: usize = 256;
+/// The most protected strings that a tick brings back.
+const RESCUED_MAX: usize = 256;
+
+/// What the shards of a node share of its flash tier.
+pub struct Flash {
+    /// Where their strings are.
+    pub log: Arc<Log>,
+    /// Reads that any core may do.
+    pub reads: Queue<(Arc<Fetch>, Reader)>,
+    budget: Arc<Budget>,
+}
+
+/// Who waits for such a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reader {
+    /// A command that has begun, and looks again by itself.
+    Command,
+    /// The replication of this shard, or its upkeep.
+    Background(ShardIndex),
+}
+
+/// Whether strings can be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fetched {
+    /// All that are not lost.
+    All,
+    /// Not yet.
+    Later,
+    /// There is no memory for all of them at once.
+    TooLong,
+}
+
+/// Keys with their shards, which must be held.
+pub type Stubs<'k> = [(ShardIndex, Key<'k>)];
+
+fn engine(held: &mut dyn Held, shard: ShardIndex) -> &mut Cache {
+    held.engine(shard.index()).expect("its shard is held")
+}
+
+impl Flash {
+    /// The memory of fetched strings is charged to `budget`.
+    pub fn new(log: Arc<Log>, budget: &Arc<Budget>) -> Arc<Self> {
+        Arc::new(Self {
+            log,
+            reads: Queue::default(),
+            budget: Arc::clone(budget),
+        })
+    }
+
+    /// Passes the missing reads of one command to `read`: all or none, so that two commands don't wait for each other's memory.
+    /// One that `has_begun`, or has most of its strings, does not wait for that of others at all.
+    pub fn fetch(
+        &self,
+        stubs: &Stubs<'_>,
+        has_begun: bool,
+        held: &mut dyn Held,
+        now: Time,
+        read: &mut dyn FnMut(Arc<Fetch>),
+    ) -> Fetched {
+        let (mut is_ready, mut own_bytes, mut missing_bytes) = (true, 0, 0);
+        for (availability, len) in stubs
+            .iter()
+            .filter_map(|(shard, key)| engine(held, *shard).want_value(key, now))
+        {
+            is_ready &= availability == Availability::Ready;
+            *if availability == Availability::OnDisk {
+                &mut missing_bytes
+            } else {
+                &mut own_bytes
+            } += len + FETCH_BYTES;
+        }
+        if is_ready {
+            return Fetched::All;
+        } else if own_bytes + missing_bytes > self.budget.limit() / COMMAND_DIVISOR
+            || has_begun && self.fetched_bytes() > self.budget.limit() / 2
+        {
+            return Fetched::TooLong;
+        } else if missing_bytes == 0
+            || !has_begun
+                && own_bytes < missing_bytes
+                && self.fetched_bytes().saturating_sub(own_bytes) > self.fetched_bytes_max()
+        {
+            return Fetched::Later;
+        }
+        let mut room = Charge::new(Account::Flash, &self.budget);
+        if missing_bytes >= RESERVED_BYTES_MIN {
+            match room
+                .reserve(missing_bytes, Purpose::Reply, held)
+                .or_else(|_| room.reserve(missing_bytes, Purpose::Work, held))
+            {
+                Ok(()) => {}
+                Err(Shortage::Full) => return Fetched::TooLong,
+                Err(Shortage::Shrinking | Shortage::Busy) => return Fetched::Later,
+            }
+        }
+        drop(room);
+        stubs
+            .iter()
+            .filter_map(|(shard, key)| self.begin(engine(held, *shard), key))
+            .for_each(read);
+        Fetched::Later
+    }
+
+    /// The same for keys that a command finds while it runs, and [uses](Self::use_all) them. If it can't wait, they are evicted.
+    pub fn fetch_late(
+        &self,
+        stubs: &Stubs<'_>,
+        can_wait: bool,
+        held: &mut dyn Held,
+        now: Time,
+    ) -> Fetched {
+        if !can_wait {
+            Self::give_up(stubs, held);
+        }
+        let fetched = self.fetch(stubs, true, held, now, &mut |fetch| {
+            self.reads.push((fetch, Reader::Command));
+        });
+        if fetched == Fetched::All {
+            Self::use_all(stubs, held);
+        }
+        fetched
+    }
+
+    /// Frees what it can during a script that no other command follows, since that fetches again what it needs.
+    pub fn trim_in_script(&self, shard: &mut Shard) {
+        match self.has_room_ahead() {
+            true => shard.cache.trim_segments(),
+            false => shard.cache.trim_flash(),
+        }
+    }
+
+    /// The read of a string that will be needed soon, if there is room.
+    pub fn read_ahead(&self, shard: &mut Shard, key: &Key<'_>) -> Option<Arc<Fetch>> {
+        self.has_room_ahead()
+            .then(|| self.begin(&mut shard.cache, key))?
+    }
+
+    /// Their command is about to read them.
+    pub fn use_all(stubs: &Stubs<'_>, held: &mut dyn Held) {
+        stubs
+            .iter()
+            .for_each(|(shard, key)| engine(held, *shard).use_value(key));
+    }
+
+    /// Their command may not read them after all.
+    pub fn release(stubs: &Stubs<'_>, held: &mut dyn Held) {
+        stubs
+            .iter()
+            .for_each(|(shard, key)| engine(held, *shard).release_value(key));
+    }
+
+    /// Evicts those that are not ready.
+    pub fn give_up(stubs: &Stubs<'_>, held: &mut dyn Held) {
+        stubs
+            .iter()
+            .for_each(|(shard, key)| engine(held, *shard).give_up_value(key));
+    }
+
+    /// Has a string read for a shard's own work. False if it turns out to be lost.
+    pub(crate) fn fetch_in_background(
+        &self,
+        (shard, key): (ShardIndex, &Key<'_>),
+        is_ahead: bool,
+        cache: &mut Cache,
+        now: Time,
+    ) -> bool {
+        let is_there = cache.want_value(key, now).is_some();
+        if (!is_ahead || self.has_room_ahead())
+            && let Some(fetch) = self.begin(cache, key)
+        {
+            self.reads.push((fetch, Reader::Background(shard)));
+        }
+        is_there
+    }
+
+    fn begin(&self, cache: &mut Cache, key: &Key<'_>) -> Option<Arc<Fetch>> {
+        cache.begin_fetch(key, |len| {
+            let mut charge = Charge::new(Account::Flash, &self.budget);
+            charge.set(len + FETCH_BYTES);
+            charge
+        })
+    }
+
+    fn has_room_ahead(&self) -> bool {
+        self.fetched_bytes() < self.fetched_bytes_max() / 2
+    }
+
+    fn fetched_bytes(&self) -> usize {
+        self.budget.bytes_of(Account::Flash)
+    }
+
+    fn fetched_bytes_max(&self) -> usize {
+        self.budget.limit() / FETCHED_DIVISOR
+    }
+}
+
+/// It needs no changes. But so a command without flash tests no further flag.
+impl Consumer for Option<Arc<Flash>> {
+    fn is_active(&self) -> bool {
+        self.is_some()
+    }
+
+    fn consume(&mut self, _: &Change<'_>, _: &mut Cache, _: Time) {}
+}
+
+impl Shard {
+    /// From now on its cold strings go to flash.
+    pub fn use_flash(&mut self, flash: &Arc<Flash>) {
+        self.cache.use_flash(Arc::clone(&flash.log));
+        self.consumers.flash = Some(Arc::clone(flash));
+        self.consumers.refresh();
+    }
+
+    /// Whether a full sync must wait for the disk, or its strings would be evicted. To be called between commands.
+    #[inline]
+    pub fn sync_awaits_flash(&mut self, now: Now) -> bool {
+        self.cache.trim_segments();
+        self.cache.is_flash_behind() && self.is_syncing(now)
+    }
+
+    /// Brings strings back that may no longer be evicted, since a policy or a rule has changed.
+    pub(crate) fn rescue_protected(&mut self, now: Time) {
+        let Some(flash) = &self.consumers.flash else {
+            return;
+        };
+        for (database, name) in self.cache.protected_stubs(RESCUED_MAX) {
+            let key = self.cache.key(&name).in_database(database);
+            self.cache.release_value(&key);
+            self.cache.promote(&key);
+            flash.fetch_in_background((self.index(), &key), true, &mut self.cache, now);
+        }
+    }
+}
+
+impl Keyspace<'_> {
+    /// Makes a command a long one if it may have to [`fetch`](Self::fetch). It must hold all shards.
+    ///
+    /// # Errors
+    /// As [`expect_work`](Self::expect_work).
+    pub fn expect_fetches(&mut self) -> Result<(), CommandError> {
+        let has_stubs = (0..self.shards.count())
+            .any(|index| self.shards.at(index).cache.flash_stats().items > 0);
+        self.expect_work(if has_stubs { usize::MAX } else { 0 })
+    }
+
+    /// Waits for the string of a key that is not among the command's arguments.
+    ///
+    /// # Errors
+    /// The command is interrupted, or there is no memory.
+    pub fn fetch(&mut self, key: &[u8]) -> Result<(), CommandError> {
+        let (shard, key) = self.shards.locate(key);
+        let Some(flash) = shard
+            .consumers
+            .flash
+            .clone()
+            .filter(|_| shard.cache.has_stub(&key))
+        else {
+            return Ok(());
+        };
+        let (stubs, now) = ([(shard.index(), key)], self.now().time);
+        loop {
+            match flash.fetch_late(&stubs, self.is_in_steps(), self.shards, now) {
+                Fetched::All => return Ok(()),
+                Fetched::Later => self.pause()?,
+                Fetched::TooLong => return Err(CommandError::OutOfMemory),
+            }
+        }
+    }
+}
