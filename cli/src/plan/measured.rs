@@ -77,6 +77,22 @@ pub(super) const COST_P16: Cost = Cost {
 pub(super) const COMPRESSED_BYTES: std::ops::RangeInclusive<u64> = 128..=16_384;
 pub(super) const COMPRESS_US: f64 = 0.03;
 pub(super) const DECOMPRESS_US: f64 = 0.000_8;
+/// The values that go to flash, and their longest key. `docs/internals/flash.md`.
+pub(super) const FLASH_VALUE_BYTES: std::ops::RangeInclusive<u64> = 512..=1 << 20;
+pub(super) const FLASH_KEY_BYTES_MAX: u64 = 250;
+/// What such a value leaves in memory beside its key, with a TTL; and what it takes on flash beside itself. The check `flash.sizing`.
+pub(super) const STUB_BYTES: f64 = 60.0;
+pub(super) const RECORD_BYTES: f64 = 8.0;
+/// Stubs get at most this share of the memory.
+pub(super) const STUBS_SHARE_MAX: f64 = 0.5;
+/// The CPU of a read from flash, and of each byte that is read or written. `benches/compare/flash_cost.py`.
+pub(super) const FLASH_READ_US: f64 = 25.0;
+pub(super) const FLASH_BYTE_US: f64 = 0.001;
+/// The share of the reads from flash that bring their value back, so that another is written: the same run.
+pub(super) const PROMOTED_SHARE: f64 = 0.15;
+/// The highest planned use of a flash file, whose outdated records stay until they are overwritten. This is a choice.
+pub(super) const FLASH_SHARE_MAX: f64 = 0.6;
+
 /// The number of commands in a batch of a client with pipelining.
 pub(super) const PIPELINE: f64 = 16.0;
 

@@ -51,6 +51,17 @@ pub(crate) struct Arguments {
     /// Total memory available to Fulmar on each node
     #[arg(long, value_name = "SIZE", default_value = "64GiB")]
     node_memory: Size,
+    /// Flash available to Fulmar on each node, for cold values
+    #[arg(long, value_name = "SIZE")]
+    node_flash: Option<Size>,
+    /// With --node-flash: fraction of reads that find their value there, from 0 to 1
+    #[arg(
+        long,
+        value_name = "SHARE",
+        default_value_t = 0.3,
+        requires = "node_flash"
+    )]
+    cold_share: f64,
     /// Cores available to Fulmar on each node
     #[arg(long, value_name = "N", default_value_t = 8)]
     node_cores: u64,
@@ -104,6 +115,8 @@ impl Arguments {
             replicas: self.replicas,
             is_whole: self.layout == LayoutName::Whole,
             node_bytes: self.node_memory.0,
+            node_flash_bytes: self.node_flash.map_or(0, |size| size.0),
+            cold_share: self.cold_share,
             node_cores: self.node_cores,
             node_bits_per_second: self.node_network * 1e9,
             zones: self.zones,
@@ -123,6 +136,7 @@ fn write_report(load: &Load, plan: &Plan, out: &mut String) -> std::fmt::Result 
     } = *plan;
     let why = match plan.decided_by {
         Limit::Memory => "memory",
+        Limit::Flash => "flash",
         Limit::Cpu => "CPU",
         Limit::Network => "the network",
         Limit::Copies => "that copies and a quorum survive a loss",
@@ -144,6 +158,13 @@ fn write_report(load: &Load, plan: &Plan, out: &mut String) -> std::fmt::Result 
         load.limit_bytes() >> 20,
         if load.is_whole { " --layout whole" } else { "" }
     )?;
+    if load.has_flash() {
+        writeln!(
+            out,
+            "flash      add --flash-dir DIR --flash-size {}MiB; half of the memory stays for hot values",
+            load.node_flash_bytes >> 20
+        )?;
+    }
     writeln!(
         out,
         "\n{:<28}{:>16}{:>16}",
@@ -163,6 +184,15 @@ fn write_report(load: &Load, plan: &Plan, out: &mut String) -> std::fmt::Result 
     row("copies of a node", &|one| spread(one.copies))?;
     row("items of a node", &|one| gib(one.data_bytes))?;
     row("memory, fullest node", &|one| percent(one.memory_share))?;
+    if load.has_flash() {
+        row("flash: values of a node", &|one| gib(one.flash_bytes))?;
+        row("flash: reads a second", &|one| {
+            format!("{:.0}", one.flash_reads)
+        })?;
+        row("flash: written a day", &|one| {
+            gib(one.flash_written_bytes * 86_400.0)
+        })?;
+    }
     row("CPU, busiest node's cores", &|one| percent(one.cpu_share))?;
     row("network: clients", &|one| megabits(one.client_bits))?;
     row("network: replication", &|one| {

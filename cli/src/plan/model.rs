@@ -28,6 +28,10 @@ pub(super) struct Load {
     pub(super) is_whole: bool,
     /// The memory of a node that Fulmar may use.
     pub(super) node_bytes: u64,
+    /// The same for flash; 0: it has none.
+    pub(super) node_flash_bytes: u64,
+    /// Share of the reads that go to flash.
+    pub(super) cold_share: f64,
     pub(super) node_cores: u64,
     pub(super) node_bits_per_second: f64,
     /// The number of zones. With one zone a node may be lost, with more a whole zone.
@@ -38,6 +42,7 @@ pub(super) struct Load {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Limit {
     Memory,
+    Flash,
     Cpu,
     Network,
     /// With fewer nodes there would not be enough copies, or no node could be lost.
@@ -57,6 +62,10 @@ pub(super) enum NoPlan {
         "--compression-ratio must be from 1 to 100, and only values of 128 B to 16 KiB are compressed"
     )]
     Ratio,
+    #[error(
+        "only values of 512 B to 1 MiB go to flash, with keys of up to 250 B; leave --node-flash out"
+    )]
+    NotForFlash,
     #[error("256 nodes of this kind are not enough (limited by {0:?}); use larger nodes")]
     TooMany(Limit),
     #[error(
@@ -91,6 +100,10 @@ pub(super) struct Usage {
     /// The memory of items on the fullest node, and that as a share of what it can hold.
     pub(super) data_bytes: f64,
     pub(super) memory_share: f64,
+    /// Its records on flash, and its reads and written bytes there in a second.
+    pub(super) flash_bytes: f64,
+    pub(super) flash_reads: f64,
+    pub(super) flash_written_bytes: f64,
     /// The load of the busiest core.
     pub(super) cpu_share: f64,
     /// Bits per second in the busier direction: clients, replication, heartbeats and gossip.
@@ -107,7 +120,8 @@ impl Load {
     /// See [`NoPlan`].
     pub(super) fn plan(&self) -> Result<Plan, NoPlan> {
         let is_share = |share: f64| (0.0..=1.0).contains(&share);
-        let shares = is_share(self.ttl_share) && is_share(self.write_share);
+        let shares =
+            is_share(self.ttl_share) && is_share(self.write_share) && is_share(self.cold_share);
         let sizes = self.data_bytes > 0 && self.key_bytes + self.value_bytes > 0;
         let machine = self.node_cores > 0 && self.zones > 0 && self.node_bits_per_second > 0.0;
         if !shares || !sizes || !machine || self.requests_per_second.is_nan() {
@@ -120,6 +134,12 @@ impl Load {
         };
         if !(1.0..=ratio_max).contains(&self.compression_ratio) {
             return Err(NoPlan::Ratio);
+        }
+        if self.has_flash()
+            && !(m::FLASH_VALUE_BYTES.contains(&self.value_bytes)
+                && self.key_bytes <= m::FLASH_KEY_BYTES_MAX)
+        {
+            return Err(NoPlan::NotForFlash);
         }
         if self.node_data_bytes() <= 0.0 {
             return Err(NoPlan::NodeTooSmall);
@@ -175,6 +195,8 @@ impl Load {
         let usage = self.usage(nodes);
         if usage.memory_share > m::MEMORY_SHARE_MAX {
             Some(Limit::Memory)
+        } else if usage.flash_bytes > m::FLASH_SHARE_MAX * self.node_flash_bytes as f64 {
+            Some(Limit::Flash)
         } else if usage.cpu_share > m::CPU_SHARE_MAX {
             Some(Limit::Cpu)
         } else if usage.network_share > m::NETWORK_SHARE_MAX {
@@ -208,12 +230,31 @@ impl Load {
         };
         let membership_bits = (heartbeats + gossip) * 8.0;
         let bits = client_bits + replication_bits + membership_bits;
+        let on_flash = |ranges: u64| f64::from(self.has_flash()) * ranges as f64 / m::RANGES as f64;
+        let record_bytes = self.value_bytes as f64 / self.compression_ratio + m::RECORD_BYTES;
+        let flash_reads = on_flash(primaries.1)
+            * self.requests_per_second
+            * (1.0 - self.write_share)
+            * self.cold_share;
+        let flash_writes = on_flash(copies.1) * self.requests_per_second * self.write_share
+            + flash_reads * m::PROMOTED_SHARE;
+        let flash_us = flash_reads * m::FLASH_READ_US
+            + (flash_reads + flash_writes) * record_bytes * m::FLASH_BYTE_US;
         Usage {
             primaries,
+            flash_bytes: on_flash(copies.1) * self.items() as f64 * record_bytes,
+            flash_reads,
+            flash_written_bytes: flash_writes * record_bytes,
             copies,
             data_bytes,
-            memory_share: core_share.max(data_bytes / self.node_data_bytes()),
-            cpu_share: self.cpu_share(nodes, primaries.1, copies.1),
+            memory_share: core_share.max(data_bytes / self.node_data_bytes())
+                / if self.has_flash() {
+                    m::STUBS_SHARE_MAX
+                } else {
+                    1.0
+                },
+            cpu_share: self.cpu_share(nodes, primaries.1, copies.1)
+                + flash_us / 1e6 / self.node_cores as f64,
             client_bits,
             replication_bits,
             membership_bits,
@@ -235,14 +276,20 @@ impl Load {
         self.data_bytes.div_ceil(self.key_bytes + self.value_bytes)
     }
 
-    /// The maximum memory of one copy of an item.
+    pub(super) fn has_flash(&self) -> bool {
+        self.node_flash_bytes > 0
+    }
+
+    /// The maximum memory of one copy of an item. With flash, that of a cold one.
     pub(super) fn item_bytes(&self) -> f64 {
         let bytes = self.key_bytes + self.value_bytes;
         let own = self.key_bytes as f64
             + self.value_bytes as f64 / self.compression_ratio
             + m::ITEM_BYTES
             + m::TTL_BYTES * self.ttl_share;
-        if bytes <= m::FINE_CLASS_BYTES_MAX {
+        if self.has_flash() {
+            self.key_bytes as f64 + m::STUB_BYTES
+        } else if bytes <= m::FINE_CLASS_BYTES_MAX {
             own
         } else if bytes <= m::CHUNK_BYTES_MAX {
             own * (1.0 + m::CLASS_WASTE_MAX) * (1.0 + m::PAGE_TAIL_MAX)
@@ -351,10 +398,29 @@ mod tests {
             replicas: 1,
             is_whole: false,
             node_bytes: 64 * GIB,
+            node_flash_bytes: 0,
+            cold_share: 0.3,
             node_cores: 8,
             node_bits_per_second: 10e9,
             zones: 1,
         }
+    }
+
+    #[test]
+    fn with_flash_the_keys_or_the_file_decide() {
+        let plan = |gb: u64, value_bytes| {
+            Load {
+                node_bytes: 32_000_000_000,
+                node_flash_bytes: gb * 1_000_000_000,
+                value_bytes,
+                ..load()
+            }
+            .plan()
+            .map(|plan| (plan.nodes, plan.decided_by))
+        };
+        assert_eq!(plan(400, 1_024), Ok((14, Limit::Memory)));
+        assert_eq!(plan(400, 8_192), Ok((10, Limit::Flash)));
+        assert_eq!(plan(400, 100), Err(NoPlan::NotForFlash));
     }
 
     #[test]
