@@ -143,7 +143,7 @@ def chart_with_whole_copies(context):
 def chart_update_beside_a_dead_pod(context):
     """Under the policy Parallel, an update begins although another pod is not ready. The drain must save the only copies."""
     with Site(context) as site:
-        release = Release(site, {"settings": SMALL, "snapshots": {"enabled": False}, **OPTIONAL_SERVICES}, {}, zones=["", "", ""])
+        release = Release(site, {"settings": SMALL, "snapshots": {"enabled": False}, "flash": {"enabled": True, "fileSize": "16MiB"}, **OPTIONAL_SERVICES}, {}, zones=["", "", ""])
         dead, survivor, updated = release.pods
         install(site, release, release.pods)
         equal([release.services[f"fulmar-{name}"]["ports"][0]["port"] for name in OPTIONAL_SERVICES], [26379, 11211], "the Services")

@@ -65,6 +65,14 @@ storage:
   size: 4Gi
   className: ""
 
+# A second volume, for cold values. Kubernetes can't add it to a StatefulSet that exists.
+flash:
+  enabled: false
+  # The volume, and the file on it, which must leave room for the file system.
+  size: 100Gi
+  fileSize: 90GiB
+  className: ""
+
 disruptionBudget:
   enabled: true
   maxUnavailable: 1

@@ -28,6 +28,11 @@
 {{- $_ := set $settings "snapshot_dir" "/var/lib/fulmar/snapshots" }}
 {{- $grace = add $grace .Values.snapshots.timeout }}
 {{- end }}
+{{- $volumes := list (list "state" .Values.storage) }}
+{{- if (.Values.flash).enabled }}
+{{- $_ := mergeOverwrite $settings (dict "flash_dir" "/var/cache/fulmar" "flash_size" .Values.flash.fileSize) }}
+{{- $volumes = append $volumes (list "flash" .Values.flash) }}
+{{- end }}
 {{- $secrets := dict "cluster" (.Values.clusterSecret.existingSecret | default (printf "%s-cluster" $name)) }}
 {{- with .Values.auth.existingSecret }}
 {{- $_ := set $secrets "auth" . }}
@@ -171,6 +176,9 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: state, mountPath: /var/lib/fulmar}
+            {{- if (.Values.flash).enabled }}
+            - {name: flash, mountPath: /var/cache/fulmar}
+            {{- end }}
             {{- range $volume, $_ := $secrets }}
             - {name: {{ $volume }}, mountPath: /etc/fulmar/{{ $volume }}, readOnly: true}
             {{- end }}
@@ -180,12 +188,14 @@ spec:
           secret: {secretName: {{ $secret }}, defaultMode: 0440}
         {{- end }}
   volumeClaimTemplates:
+    {{- range $volumes }}
     - metadata:
-        name: state
+        name: {{ first . }}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
+        {{- with (last .).className }}
         storageClassName: {{ . }}
         {{- end }}
         resources:
-          requests: {storage: {{ .Values.storage.size }}}
+          requests: {storage: {{ (last .).size }}}
+    {{- end }}
