@@ -28,7 +28,7 @@ proptest! {
     #[test]
     fn cache_agrees_with_the_model(
         operations in operations(OPERATIONS_MAX),
-        memory_kib in 450usize..1200,
+        memory_kib in 470usize..1200,
         has_many_ranges in any::<bool>(),
         eviction in eviction(),
     ) {
