@@ -148,7 +148,7 @@ def old_and_damaged_files_are_left_alone(context):
     start(5_000, "keys that were deleted since then come back")
     middle = len(whole) // 2
     for content, text in ((whole[:middle], "its end is missing"), (b"REDIS0012" * 9, "not a snapshot of Fulmar"),
-                          (whole[:8] + b"\x03" + whole[9:], "format version 3"),
+                          (whole[:8] + b"\x63" + whole[9:], "format version 99"),
                           (whole[:middle] + b"!" + whole[middle + 1:], "damaged at byte")):
         path.write_bytes(content)
         start(0, text)
