@@ -67,12 +67,6 @@ fn string_of<'a>(item: &Item<'a>) -> Result<ItemValue<'a>, CommandError> {
     }
 }
 
-/// Not inlined, since short plain strings would pay for the larger code.
-#[inline(never)]
-fn length_of(item: Item<'_>) -> Result<usize, CommandError> {
-    Ok(string_of(&item)?.len())
-}
-
 impl<'s, 'k> Entry<'s, 'k> {
     #[inline]
     pub(crate) fn new(shard: &'s mut Shard, key: Key<'k>, now: Now) -> Self {
@@ -301,7 +295,7 @@ impl<'s, 'k> Entry<'s, 'k> {
                 reply.bulk(&bytes[range(bytes.len())]);
             }
             _ => {
-                let range = range(length_of(item)?);
+                let range = range(string_of(&item)?.len());
                 self.reply_around(range, [&[], &[]], reply)?;
             }
         }
