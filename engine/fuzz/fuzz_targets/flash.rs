@@ -4,4 +4,6 @@
 #[path = "../../tests/flash/model.rs"]
 mod model;
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| _ = model::run(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| {
+    model::run(data);
+});
