@@ -61,10 +61,10 @@ impl Cache {
     pub(in crate::cache) fn demote_victim(&mut self, handle: Handle) -> bool {
         let item = self.item(handle);
         item.value().len() >= *FLASH_VALUE_BYTES.start()
-// Otherwise its stub would save next to nothing.
-&& item.stored().len() >= 4 * Stub::BYTES
-&& item.deadline().is_none_or(|at| at.0.saturating_sub(self.latest.0) >= LIFE_MS_MIN)
-&& self.demote(handle).is_some()
+            // Otherwise its stub would save next to nothing.
+            && item.stored().len() >= 4 * Stub::BYTES
+            && item.deadline().is_none_or(|at| at.0.saturating_sub(self.latest.0) >= LIFE_MS_MIN)
+            && self.demote(handle).is_some()
     }
 
     fn demote(&mut self, old: Handle) -> Option<()> {

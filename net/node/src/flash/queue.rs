@@ -199,17 +199,26 @@ impl<'n> DiskQueue<'n> {
     fn end_read(&mut self, mut read: Read, blocks: io::Result<&[u8]>, now: Time) {
         let location = &read.fetch.location;
         match blocks.map(|blocks| location.decode(blocks)) {
-Ok(Some(string)) => {
-let us = self.clocks.clock_us().saturating_sub(read.asked_us);
-self.counts.reads.0[Durations::place(us)] += 1;
-self.counts.read_us += us;
-self.counts.read_bytes += location.blocks().1 as u64;
-return read.end(Some(string.into()), &mut self.woken);
-}
-Ok(None) if !self.file.tier.log.has(location.position) => {}
-Ok(None) => self.file.warn(Trouble::BadRecord, "a record is damaged, and its key is evicted; this is expected only after a crash or a failed write", now),
-Err(error) => self.file.warn(Trouble::ReadError, format_args!("cannot read, so keys are evicted: {error}"), now),
-}
+            Ok(Some(string)) => {
+                let us = self.clocks.clock_us().saturating_sub(read.asked_us);
+                self.counts.reads.0[Durations::place(us)] += 1;
+                self.counts.read_us += us;
+                self.counts.read_bytes += location.blocks().1 as u64;
+                return read.end(Some(string.into()), &mut self.woken);
+            }
+            Ok(None) if !self.file.tier.log.has(location.position) => {}
+            Ok(None) => self.file.warn(
+                Trouble::BadRecord,
+                "a record is damaged, and its key is evicted; \
+                 this is expected only after a crash or a failed write",
+                now,
+            ),
+            Err(error) => self.file.warn(
+                Trouble::ReadError,
+                format_args!("cannot read, so keys are evicted: {error}"),
+                now,
+            ),
+        }
         read.fail(&mut self.counts, &mut self.woken);
     }
 
