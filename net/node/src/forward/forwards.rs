@@ -401,6 +401,12 @@ impl Forwards {
             && self.args_bytes < self.args_bytes_max
     }
 
+    /// Whether there is room for a command that was accepted before. Its arguments exist already, and it must not fail
+    /// because those for a stalled node have taken all room.
+    pub(crate) fn has_room_to_keep(&self) -> bool {
+        self.count() + NODE_REQUESTS_RESERVE / 2 < FORWARDS_MAX
+    }
+
     /// Whether there is room for a request that only nodes send.
     pub(crate) fn has_room_for_request(&self) -> bool {
         self.count() < FORWARDS_MAX

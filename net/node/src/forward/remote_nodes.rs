@@ -408,7 +408,7 @@ impl<'n> RemoteNodes<'n> {
     /// Keeps a command that can't be executed here yet. It fails if there is no room.
     pub(crate) fn keep(&mut self, mut forward: Box<Forward>) {
         self.keep_within_budget(&mut forward);
-        let has_room = self.forwards.has_room(1);
+        let has_room = self.forwards.has_room_to_keep();
         self.forwards.enter(&forward);
         if has_room {
             self.forwards.retry_later(forward, self.now);

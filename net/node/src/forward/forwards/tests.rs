@@ -502,3 +502,14 @@ fn an_inquiry_outlasts_a_busy_script_and_proves_only_what_its_node_remembers() {
         );
     }
 }
+
+#[test]
+fn commands_for_a_stalled_node_leave_room_to_keep_accepted_ones() {
+    for args_bytes_max in [1_000, usize::MAX] {
+        let mut forwards = Forwards::new(args_bytes_max, 0);
+        while forwards.has_room(1) {
+            insert(&mut forwards, forward(0, true));
+        }
+        assert!(forwards.has_room_to_keep());
+    }
+}
