@@ -41,7 +41,7 @@ impl Founding {
         let is_complete = self
             .expect
             .is_some_and(|expect| met.len() + 1 >= expect.into());
-        if !is_complete || !self.is_founder(seeds) {
+        if !is_complete || !self.is_founder(seeds, met) {
             self.complete_since = None;
             return false;
         }
@@ -69,17 +69,18 @@ impl Founding {
         now >= since.plus_ms(wait_ms_max.min(wait_ms))
     }
 
-    fn is_founder(&self, seeds: &[Seed]) -> bool {
+    fn is_founder(&self, seeds: &[Seed], met: &[NodeId]) -> bool {
         let mut own = seeds
             .iter()
             .filter(|seed| seed.node == Some(self.own))
             .peekable();
-        let has_answered = |entry| {
-            seeds
-                .iter()
-                .any(|seed| seed.entry == entry && seed.node.is_some())
+        // A member of a cluster answers too, and its topology may come later.
+        let is_met = |entry| {
+            seeds.iter().any(|seed| {
+                seed.entry == entry && seed.node.is_some_and(|node| met.contains(&node))
+            })
         };
-        let is_unnamed = own.peek().is_none() && (0..self.named).all(has_answered);
+        let is_unnamed = own.peek().is_none() && (0..self.named).all(is_met);
         is_unnamed || own.any(|seed| seed.entry == 0)
     }
 
@@ -144,6 +145,7 @@ mod tests {
             "that may be this node"
         );
         assert!(!founds(&[Some(6), Some(7)], &[6], NOW), "not all are here");
+        assert!(!founds(&[Some(8)], &[6, 7], NOW), "that one has a cluster");
     }
 
     #[test]
