@@ -257,7 +257,8 @@ impl Source {
         context: &mut ApplyContext<'_>,
     ) {
         let (range, seq) = (entry.range, entry.seq);
-        let own = context.store.head(range, key).and_then(|head| head.stamp);
+        let head = context.store.head(range, key);
+        let own = head.and_then(|head| head.stamp);
         // A value is read when it is sent, so it may have later writes already.
         if own.is_some_and(|own| own.seq >= seq) {
             return;
@@ -292,6 +293,10 @@ impl Source {
         // While the position waits, what the key has is not outdated. A full sync may go on in another
         // session, which has forgotten the key.
         let is_awaited = match context.store.may_evict(range, key, ttl_ms) {
+            // It has room for the value, which has only lost its stamp on flash.
+            true if head.is_some() && !fits => {
+                self.missing.want_now(range, entry.term, key, context.now)
+            }
             true => self.missing.want(range, entry.term, key, context.now),
             false => self.missing.insist(range, entry.term, key, context.now),
         };

@@ -1,6 +1,6 @@
 //! Long values that a follower needs whole, because an effect did not fit what it has.
 //!
-//! That happens after the follower has evicted a value, or let it expire. While it asks for the value, the range's
+//! That happens after the follower has evicted a value, let it expire, or had it on flash. While it asks for the value, the range's
 //! position waits, so WAIT confirms no write that the follower lacks. A follower that loses a value again and again has
 //! no room for it. It asks less and less often, and meanwhile the key counts as evicted.
 //!
@@ -80,10 +80,15 @@ impl MissingKeys {
         true
     }
 
+    /// The same however often it was requested before.
+    pub(super) fn want_now(&mut self, range: Range, term: Term, key: &[u8], now: Time) -> bool {
+        self.arrived.remove(key);
+        self.want(range, term, key, now)
+    }
+
     /// The same for a value that may not be evicted: the position waits in any case.
     pub(super) fn insist(&mut self, range: Range, term: Term, key: &[u8], now: Time) -> bool {
-        self.arrived.remove(key);
-        let is_awaited = self.want(range, term, key, now);
+        let is_awaited = self.want_now(range, term, key, now);
         if !is_awaited {
             self.overflowed.insert(range);
         }
