@@ -26,8 +26,19 @@ pub struct Evicted {
     pub key: Vec<u8>,
     /// Whether it had a TTL.
     pub has_deadline: bool,
-    /// Its string was on flash.
-    pub is_stub: bool,
+    /// What was lost.
+    pub loss: Loss,
+}
+
+/// The kinds of eviction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// A value in memory.
+    Value,
+    /// A string on flash.
+    Stub,
+    /// Only a follower's copy of such a string, until that is read.
+    Copy,
 }
 
 /// The work since the last call.
@@ -56,4 +67,14 @@ pub(crate) fn count(_add: impl FnOnce(&mut Work)) {
 pub(crate) fn report_eviction(_item: impl FnOnce() -> Evicted) {
     #[cfg(feature = "probe")]
     EVICTED.with_borrow_mut(|all| all.as_mut().map(|all| all.push(_item())));
+}
+
+/// Reports a [`Loss::Copy`].
+#[inline(always)]
+pub fn report_lost_copy(key: &[u8]) {
+    report_eviction(|| Evicted {
+        key: key.to_vec(),
+        has_deadline: true,
+        loss: Loss::Copy,
+    });
 }

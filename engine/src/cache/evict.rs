@@ -242,7 +242,10 @@ impl Cache {
             probe::report_eviction(|| Evicted {
                 key: self.item(handle).key().to_vec(),
                 has_deadline: self.deadline(handle).is_some(),
-                is_stub: self.item(handle).stub().is_some(),
+                loss: self
+                    .item(handle)
+                    .stub()
+                    .map_or(probe::Loss::Value, |_| probe::Loss::Stub),
             });
             if self.is_divided() {
                 self.count_eviction(handle, hash);

@@ -50,7 +50,7 @@ impl Cache {
             probe::report_eviction(|| Evicted {
                 key: key.bytes().to_vec(),
                 has_deadline: deadline.is_some(),
-                is_stub: true,
+                loss: probe::Loss::Stub,
             });
         }
         is_stored

@@ -186,6 +186,14 @@ impl Log {
         offset.0 < self.head && range & JOINED != 0
     }
 
+    /// Whether the command of the entry at `offset` has other entries.
+    pub fn is_in_transaction(&self, offset: LogOffset) -> bool {
+        self.is_joined(offset)
+            || self
+                .at(offset)
+                .is_some_and(|(_, next)| self.is_joined(next))
+    }
+
     /// Drops entries that are too old.
     pub fn expire(&mut self, now: Time, mut dropped: impl FnMut(Range, Seq)) {
         // What was appended from the second mark on is at least as young as that mark.

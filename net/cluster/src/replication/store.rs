@@ -68,6 +68,8 @@ pub struct Pinned(pub Arc<()>);
 pub enum Wanted {
     /// Nothing goes on without it.
     Now,
+    /// Its transaction is sent without it, so followers count it as evicted until it comes.
+    Overdue,
     /// It is fetched if there is room.
     Soon,
     /// It has been read.

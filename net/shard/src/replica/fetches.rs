@@ -1,7 +1,7 @@
 //! What replication wants of strings on flash. It only reads the store, so its wishes are fulfilled after its turn.
 
 use fulmar_cluster::replication::Wanted;
-use fulmar_engine::Database;
+use fulmar_engine::{Database, probe};
 
 use crate::{Now, Shard};
 
@@ -17,6 +17,9 @@ impl Shard {
         };
         for (database, name, wanted) in wishes {
             let key = self.cache.key(&name).in_database(database);
+            if wanted == Wanted::Overdue {
+                probe::report_lost_copy(&name);
+            }
             match wanted {
                 Wanted::NoMore => self.cache.release_value(&key),
                 _ => {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use fulmar_cluster::replication::{ItemView, LogOffset, Replication};
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
-use fulmar_engine::{Cache, Key, Time};
+use fulmar_engine::{Cache, Key, Time, probe};
 
 use crate::transfer::ItemRecord;
 use crate::{Account, Budget, Charge};
@@ -39,6 +39,8 @@ pub(super) struct OldValue {
     key_end: usize,
     /// The record of a missing key has expired.
     record: ItemRecord,
+    /// It counts as evicted, since a write does not wait for the disk.
+    was_on_flash: bool,
 }
 
 impl OldValues {
@@ -129,22 +131,27 @@ impl OldValues {
 }
 
 impl OldValue {
-    /// `None` if the key has something other than a short string in memory.
+    /// `None` if the key has something other than a short string.
     fn of(key: &Key<'_>, cache: &Cache, now: Time) -> Option<Self> {
         let key_end = key.bytes().len();
+        let missing = |was_on_flash| Self {
+            bytes: key.bytes().to_vec(),
+            key_end,
+            record: ItemRecord {
+                deadline: Some(Time(0)),
+                ..ItemRecord::default()
+            },
+            was_on_flash,
+        };
         let Some(item) = cache.peek_any(key, now) else {
-            return Some(Self {
-                bytes: key.bytes().to_vec(),
-                key_end,
-                record: ItemRecord {
-                    deadline: Some(Time(0)),
-                    ..ItemRecord::default()
-                },
-            });
+            return Some(missing(false));
         };
         let value = item
             .string()
-            .filter(|value| value.len() <= INLINE_ITEM_BYTES_MAX && item.is_ready())?;
+            .filter(|value| value.len() <= INLINE_ITEM_BYTES_MAX)?;
+        if !item.is_ready() {
+            return Some(missing(true));
+        }
         let mut bytes = Vec::with_capacity(key_end + value.len());
         bytes.extend_from_slice(key.bytes());
         value.parts().for_each(|part| bytes.extend_from_slice(part));
@@ -152,12 +159,15 @@ impl OldValue {
             bytes,
             key_end,
             record: ItemRecord::of(&item),
+            was_on_flash: false,
         })
     }
 
     /// Calls `visit` unless the key was missing or has expired.
     pub(super) fn visit(&self, now: Time, visit: &mut dyn FnMut(ItemView<'_>)) {
-        if !self.record.is_expired(now) {
+        if self.was_on_flash {
+            probe::report_lost_copy(self.key());
+        } else if !self.record.is_expired(now) {
             let value = &self.bytes[self.key_end..];
             visit(ItemView {
                 key: self.key(),

@@ -5,6 +5,7 @@ mod check;
 mod collections;
 mod commands;
 mod edits;
+mod flash;
 mod held;
 mod long_values;
 mod random;

@@ -4,9 +4,11 @@ use super::FollowerSender;
 use super::batch::{Batch, SendContext};
 use super::item::Sent;
 use super::transfers::Origin;
+use crate::Range;
 use crate::Term;
-use crate::replication::limits::FLUSH_COST_BYTES;
+use crate::replication::Wanted;
 use crate::replication::limits::{BATCH_OVERRUN_FACTOR, BATCH_SCAN_MAX, PART_BYTES_MAX};
+use crate::replication::limits::{FLUSH_COST_BYTES, SET_BYTES_MAX};
 use crate::replication::{Effect, EntryKind, Lane, LogEntry, LogKind, LogOffset, Stamp, Tail};
 
 impl FollowerSender {
@@ -113,7 +115,9 @@ impl FollowerSender {
                 _ => {}
             }
             // A value that is short by now ends the transfer.
-            self.send_value(context, (range, term), key, Origin::Change, batch);
+            if !(is_wanted && context.send_old_item(range, key, at, batch)) {
+                self.send_changed(context, (range, term), key, batch);
+            }
             return true;
         }
         if !is_wanted {
@@ -132,8 +136,7 @@ impl FollowerSender {
             let sent_old = context.has_old_values && context.send_old_item(range, key, at, batch);
             if sent_old
                 || batch.keys.insert(context.log, at, range, key)
-                    && self.send_value(context, (range, term), key, Origin::Change, batch)
-                        != Sent::Whole
+                    && self.send_changed(context, (range, term), key, batch) != Sent::Whole
             {
                 batch.keys.remove(context.log, range, key);
             }
@@ -156,6 +159,27 @@ impl FollowerSender {
         };
         batch.push(range, term, entry.seq, kind, key.len() + bytes.len());
         true
+    }
+
+    /// Sends the value of the entry at the cursor. The log never waits for flash. So if a transaction's short string is there by
+    /// now, the follower loses its older one first, as if it had been evicted.
+    #[inline]
+    fn send_changed(
+        &mut self,
+        context: &SendContext<'_>,
+        (range, term): (Range, Term),
+        key: &[u8],
+        batch: &mut Batch<'_>,
+    ) -> Sent {
+        let sent = self.send_value(context, (range, term), key, Origin::Change, batch);
+        if matches!(sent, Sent::Long(..=SET_BYTES_MAX))
+            && context.log.is_in_transaction(self.cursor)
+            && !context.want(range, key, Wanted::Overdue)
+        {
+            let seq = context.copies.get(range).expect("it is at home here").seq;
+            batch.push(range, term, seq, EntryKind::Delete { key }, key.len());
+        }
+        sent
     }
 
     /// Sends the changes of the effect at the cursor up to their last part, and returns that. `None` if the batch is

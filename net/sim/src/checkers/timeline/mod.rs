@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use fulmar_cluster::Incarnation;
 use fulmar_cluster::{NodeId, Range, Topology};
-use fulmar_engine::probe::Evicted;
+use fulmar_engine::probe::{Evicted, Loss};
 use fulmar_node::status::ClusterView;
 
 use self::period::Period;
@@ -108,9 +108,14 @@ impl Timeline {
         }
     }
 
-    /// Only a full node or a faulty disk evicts, and only what its policy allows.
+    /// Only a full node, a faulty disk or a transaction that is sent from flash evicts, and only what its policy allows.
     pub(crate) fn note_eviction(&mut self, item: Evicted, now: u64) -> Verdict {
-        let is_allowed = (self.setup.is_memory_full || item.is_stub && self.setup.may_lose_flash())
+        let has_reason = match item.loss {
+            Loss::Value => false,
+            Loss::Stub => self.setup.may_lose_flash(),
+            Loss::Copy => true,
+        };
+        let is_allowed = (self.setup.is_memory_full || has_reason)
             && self.setup.eviction.may_lose(item.has_deadline);
         require(is_allowed, || {
             format!("{} was evicted", item.key.escape_ascii())

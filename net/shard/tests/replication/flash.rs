@@ -1,0 +1,85 @@
+//! Strings that go to flash while they are replicated.
+
+use std::sync::Arc;
+
+use fulmar_engine::Eviction;
+use fulmar_engine::flash::{Header, Log};
+use fulmar_shard::{Budget, Flash};
+
+use crate::cases::{pair, pass_one, range_a};
+use crate::world::{ROOMY, World};
+
+const COLD: &[u8] = b"{a}cold";
+
+/// A primary and its follower, of which one has flash.
+fn with_flash(node: usize) -> (World, Arc<Flash>) {
+    let (mut world, log) = (
+        pair(ROOMY),
+        Log::new(Header::new(7, 64 << 20), 0, 2, Vec::new()),
+    );
+    let flash = Flash::new(log, &Budget::new(ROOMY.memory_bytes, 1, Eviction::Lru));
+    world.nodes[node].shard_mut(range_a()).use_flash(&flash);
+    (world, flash)
+}
+
+/// Afterwards only the disk has the string.
+fn demote(world: &mut World, node: usize, flash: &Flash) {
+    let shard = world.nodes[node].shard_mut(range_a());
+    assert!(shard.demote_now(&shard.cache().key(COLD)));
+    shard.flush_flash();
+    flash.log.unwritten.take();
+    shard.trim_flash();
+}
+
+fn set_both(world: &mut World, value: &[u8]) {
+    world.run(0, &[b"MSET", COLD, value, b"{a}warm", value]);
+}
+
+fn assert_not_mixed(world: &World) {
+    let (cold, warm) = (world.value(1, COLD), world.value(1, b"{a}warm"));
+    assert!(cold.is_none() || cold == warm, "{cold:?} beside {warm:?}");
+}
+
+#[test]
+fn a_transaction_leaves_no_old_string_while_the_new_one_is_read() {
+    let (mut world, flash) = with_flash(0);
+    set_both(&mut world, b"old");
+    world.settle();
+    set_both(&mut world, b"new");
+    demote(&mut world, 0, &flash);
+    assert!(pass_one(&mut world));
+    assert_not_mixed(&world);
+    for (fetch, _) in flash.reads.take() {
+        fetch.end(Some((*b"new").into()));
+    }
+    world.settle();
+    assert_eq!(world.value(1, COLD), Some(b"new".to_vec()));
+}
+
+#[test]
+fn an_older_write_to_a_string_on_flash_brings_no_transaction_early() {
+    let (mut world, flash) = with_flash(0);
+    set_both(&mut world, b"old");
+    demote(&mut world, 0, &flash);
+    for number in 0..5_000 {
+        world.run(0, &[b"SET", format!("{{a}}{number}").as_bytes(), b"filler"]);
+    }
+    set_both(&mut world, b"new");
+    while pass_one(&mut world) {
+        assert_not_mixed(&world);
+    }
+    world.assert_copies_equal(0);
+}
+
+#[test]
+fn a_follower_gets_each_change_of_a_long_string_on_its_flash_at_once() {
+    let (mut world, flash) = with_flash(1);
+    world.run(0, &[b"SET", COLD, &vec![b'c'; 20_000]]);
+    world.settle();
+    for _ in 0..3 {
+        demote(&mut world, 1, &flash);
+        world.run(0, &[b"APPEND", COLD, b"more"]);
+        world.settle();
+        world.assert_copies_equal(0);
+    }
+}
