@@ -1,4 +1,4 @@
-//! Any bytes as a record or a header, and calls on a cache whose disk damages them. `cargo test` runs the same code on random input.
+//! Calls on a cache whose disk damages its records. `cargo test` runs the same code on random input.
 #![no_main]
 
 #[path = "../../tests/flash/model.rs"]

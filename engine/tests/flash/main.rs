@@ -1,6 +1,7 @@
 //! Strings on flash.
 
 mod model;
+mod records;
 
 use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_engine::{Eviction, Expiry, Time};
@@ -33,8 +34,9 @@ fn fill(
 fn no_value_is_wrong_or_old() {
     let hits_of = |seed| {
         let mut input = vec![0; 9_000];
-        fastrand::Rng::with_seed(seed).fill(&mut input[1..]);
-        model::run(&input[1..]) + model::run(&input)
+        fastrand::Rng::with_seed(seed).fill(&mut input);
+        records::decode(&input);
+        model::run(&input)
     };
     assert!((0..40).map(hits_of).sum::<u64>() > 2_000);
 }

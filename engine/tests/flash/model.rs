@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use fulmar_engine::flash::{Header, Location, Log};
-use fulmar_engine::{Cache, Config, Dictionary, Eviction, Expiry, KeyHasher, Time};
+use fulmar_engine::flash::{Header, Log};
+use fulmar_engine::{Cache, Config, Eviction, Expiry, KeyHasher, Time};
 
 pub(crate) const NOW: Time = Time(0);
 
@@ -76,39 +76,9 @@ pub(crate) fn value(seed: usize, len: usize) -> Vec<u8> {
     (0..).flat_map(word).take(len).collect()
 }
 
-/// Any bytes as a header, and as a record whose checksum is right.
-fn decode(input: &[u8]) {
-    if let Ok(header) = Header::decode(input) {
-        assert!(header.offset_of(u64::MAX) < header.file_bytes);
-    }
-    let &[low, high, kind, ref stored @ ..] = input else {
-        return;
-    };
-    let mut record = [&[0; 8], stored].concat();
-    let dictionary = Dictionary::new(&input[..input.len().min(kind.into())]).map(Arc::new);
-    let location = Location {
-        position: 0,
-        len: u16::from_le_bytes([low, high]).into(),
-        stored_len: stored.len(),
-        checksum: Location::checksum_of(&record),
-        dictionary,
-    };
-    assert!(
-        location
-            .decode(&record)
-            .is_none_or(|string| string.len() == location.len)
-    );
-    assert_eq!(location.decode(&record[..record.len() - 1]), None);
-    let place = usize::from(kind) % record.len();
-    record[place] ^= low.max(1);
-    assert_eq!(location.decode(&record), None);
-}
-
 /// Returns the number of hits on flash.
 pub(crate) fn run(input: &[u8]) -> u64 {
-    decode(input);
-    // Most inputs of a fuzzer end here, which is fast.
-    let [0, policy, steps @ ..] = input else {
+    let [policy, steps @ ..] = input else {
         return 0;
     };
     let policy_of = |number: u8| Eviction::ALL[usize::from(number) % Eviction::ALL.len()];
