@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use super::{Aligned, BLOCK_BYTES, Log, record};
 
-/// The segments in memory take this fraction of the cache's, within these bounds, but at most an eighth.
-const MEMORY_DIVISOR: usize = 32;
-const MEMORY_BYTES: (usize, usize) = (2 << 20, 16 << 20);
+/// The segments in memory take this fraction of the cache's.
+const MEMORY_DIVISOR: usize = 8;
+/// At 80 MB/s, this much bridges a disk that stalls for 0.4 s.
+const MEMORY_BYTES_MAX: usize = 32 << 20;
 /// That has room for at least so many of the usual length.
 const SEGMENTS_MIN: usize = 8;
 const SEGMENT_BYTES_MAX: usize = 512 << 10;
@@ -15,9 +16,7 @@ const STUCK_TICKS: u8 = 10;
 
 /// The most memory that segments take in a cache that starts with `memory_bytes`.
 pub fn segments_bytes_max(memory_bytes: usize) -> usize {
-    (memory_bytes / MEMORY_DIVISOR)
-        .clamp(MEMORY_BYTES.0, MEMORY_BYTES.1)
-        .min(memory_bytes / 8)
+    (memory_bytes / MEMORY_DIVISOR).min(MEMORY_BYTES_MAX)
 }
 
 /// Records that are written together.
