@@ -31,6 +31,8 @@ pub struct FlashStats {
     pub promoted: u64,
     /// Strings that were evicted instead, since the disk or its limit allowed no write.
     pub skipped: u64,
+    /// The bytes of the strings that were stored in memory, or came back into it.
+    pub memory_written_bytes: u64,
 }
 
 impl FlashStats {
@@ -42,6 +44,7 @@ impl FlashStats {
         self.demoted += other.demoted;
         self.promoted += other.promoted;
         self.skipped += other.skipped;
+        self.memory_written_bytes += other.memory_written_bytes;
     }
 }
 

@@ -10,6 +10,7 @@ use crate::change::Consumer;
 use crate::{
     Account, Budget, Change, Charge, Held, Keyspace, Now, Purpose, Shard, ShardIndex, Shortage,
 };
+use crate::{Cause, Effect, KeyEvent};
 
 /// A command waits while the fetched strings of others have this fraction of the memory limit. Reading ahead stops at half of it.
 const FETCHED_DIVISOR: usize = 16;
@@ -215,13 +216,25 @@ impl Flash {
     }
 }
 
-/// It needs no changes. But so a command without flash tests no further flag.
+/// As a consumer it costs a command without flash no further test of a flag.
 impl Consumer for Option<Arc<Flash>> {
     fn is_active(&self) -> bool {
         self.is_some()
     }
 
-    fn consume(&mut self, _: &Change<'_>, _: &mut Cache, _: Time) {}
+    fn consume(&mut self, change: &Change<'_>, cache: &mut Cache, now: Time) {
+        if let Change::Key(
+            key,
+            Cause::Command(Some(KeyEvent::Set | KeyEvent::Restore)) | Cause::Replication,
+            Effect::Short | Effect::Whole,
+        ) = *change
+            && let Some(len) = cache
+                .peek_any(key, now)
+                .and_then(|item| Some(item.string()?.len()))
+        {
+            cache.count_written(len);
+        }
+    }
 }
 
 impl Shard {

@@ -31,6 +31,13 @@ impl Cache {
             .unwrap_or_default()
     }
 
+    /// Adds to [`FlashStats::memory_written_bytes`]. The caller counts writes, so that they cost nothing without flash.
+    pub fn count_written(&mut self, bytes: usize) {
+        self.flash
+            .iter_mut()
+            .for_each(|tier| tier.stats.memory_written_bytes += bytes as u64);
+    }
+
     /// Frees the segments that are written, and the fetched strings that were used.
     #[inline]
     pub fn trim_flash(&mut self) {

@@ -124,6 +124,7 @@ impl Cache {
         self.unpin_item(handle);
         (self.stats.sets, self.stats.replaced) = counts;
         stored.inspect(|()| {
+            self.count_written(value.len());
             self.flash
                 .iter_mut()
                 .for_each(|tier| tier.stats.promoted += 1);

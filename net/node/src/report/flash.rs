@@ -33,7 +33,7 @@ pub(super) fn gauges(file_bytes: u64, disk: &DiskCounts, stats: &FlashStats) -> 
     ]
 }
 
-pub(super) fn counters(disk: &DiskCounts, stats: &FlashStats) -> Figures<8> {
+pub(super) fn counters(disk: &DiskCounts, stats: &FlashStats) -> Figures<9> {
     [
         (
             "hits",
@@ -56,6 +56,11 @@ pub(super) fn counters(disk: &DiskCounts, stats: &FlashStats) -> Figures<8> {
             "written_bytes",
             "Bytes written to flash",
             disk.written_bytes,
+        ),
+        (
+            "memory_written_bytes",
+            "Bytes of the strings that were stored in memory, or came back into it",
+            stats.memory_written_bytes,
         ),
         (
             "failed_reads",
@@ -111,7 +116,7 @@ impl TierLine {
                     engine.key_bytes + engine.value_bytes,
                     process.budget.limit() as u64,
                     engine.hits.saturating_sub(flash.hits),
-                    0,
+                    flash.memory_written_bytes,
                 ],
                 process.durations(CommandId::GET).0,
             ),
@@ -156,6 +161,6 @@ impl TierLine {
                 .get(place)
                 .map_or(0, |&count| count.min(1 << 48))
         }));
-        json!({"name": name, "keys": keys, "bytes": bytes, "max_bytes": size, "hits": hits, "written_bytes": (written > 0).then_some(written), "p50_us": durations.percentile_us(500), "p99_us": durations.percentile_us(990)})
+        json!({"name": name, "keys": keys, "bytes": bytes, "max_bytes": size, "hits": hits, "written_bytes": written, "p50_us": durations.percentile_us(500), "p99_us": durations.percentile_us(990)})
     }
 }
