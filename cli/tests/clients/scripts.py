@@ -499,10 +499,6 @@ def bounds_of_time(context):
         # The rest of a transaction still runs.
         replies = execute(link, [("SET", "n", 5), ("EVAL", endless[0], 0), ("INCR", "n")])
         equal([replies[0], str(replies[1])[:len(LATE)], replies[2]], [b"OK", LATE, 6], "the transaction")
-        # Before a command that changes the connection it can't be suspended, so it is aborted at lua-time-limit.
-        link.ok("CONFIG", "SET", "script-time-limit", 0, "lua-time-limit", PATIENCE)
-        require("lua-time-limit" in execute(link, [("EVAL", endless[0], 0), ("SELECT", 0)])[0], "that limit")
-        link.ok("CONFIG", "SET", "script-time-limit", PATIENCE, "lua-time-limit", 0)
         # The script's client may already have disconnected.
         with Connection(server.port) as leaving:
             leaving.send(encode("EVAL", endless[0], 0))

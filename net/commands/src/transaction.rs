@@ -57,19 +57,18 @@ pub trait Replay<Shards> {
         reply: &mut dyn ReplySink,
     ) -> Outcome;
 
-    /// Takes a command that [takes long](Outcome::TakesLong). It suspends the transaction if it `may`, or else executes the command at once.
-    fn execute_long(
+    /// Takes a command that [takes long](Outcome::TakesLong) or is not ready, and suspends the transaction.
+    fn suspend(
         &mut self,
         command: (&'static CommandSpec, Argv<'_>, &mut [Option<StagedChain>]),
-        may: bool,
         shards: &mut Shards,
         now: Now,
-        reply: &mut dyn ValueSink,
-    ) -> Outcome;
+    );
 
-    /// Is called before a queued command on data is executed.
-    fn prepare(&mut self, spec: &CommandSpec, args: &[&[u8]], shards: &mut Shards) {
+    /// Whether a queued command on data can be executed without waiting.
+    fn is_ready(&mut self, spec: &CommandSpec, args: &[&[u8]], shards: &mut Shards) -> bool {
         let _ = (spec, args, shards);
+        true
     }
 
     /// Is called after a queued command on data was executed, while its shards are still held.
@@ -307,12 +306,21 @@ impl Transaction {
         Ok(())
     }
 
-    /// Whether it has a script, and can be finished without its connection from there on.
-    pub fn can_be_suspended(&self) -> bool {
-        let specs = self.queue.commands.iter().map(|queued| queued.spec);
-        let mut rest = specs.skip_while(|spec| spec.scope != Scope::Script);
+    /// Whether one of its commands is a script.
+    pub fn has_script(&self) -> bool {
+        self.needs_all
+            && self
+                .queue
+                .commands
+                .iter()
+                .any(|queued| queued.spec.scope == Scope::Script)
+    }
 
-        self.needs_all && rest.next().is_some() && rest.all(is_stateless)
+    /// Whether a command that EXEC has not begun is about the connection or the server.
+    pub fn has_stateful_rest(&self) -> bool {
+        !self.queue.commands[self.executed_count..]
+            .iter()
+            .all(|queued| is_stateless(queued.spec))
     }
 
     /// Whether one of its commands may take long.
@@ -668,19 +676,12 @@ impl Transaction {
                     Err(error) => fail(&error, reply),
                 },
                 (Ok(()), _) => {
-                    replay.prepare(queued.spec, &args, shards);
-                    let mut outcome = execute(queued.spec, &argv, chains, shards, now, reply);
+                    let outcome = match replay.is_ready(queued.spec, &args, shards) {
+                        true => execute(queued.spec, &argv, chains, shards, now, reply),
+                        false => Outcome::TakesLong,
+                    };
                     if outcome == Outcome::TakesLong {
-                        let may = self.queue.commands[self.executed_count..]
-                            .iter()
-                            .all(|one| is_stateless(one.spec));
-                        outcome = replay.execute_long(
-                            (queued.spec, argv, chains),
-                            may,
-                            shards,
-                            now,
-                            reply,
-                        );
+                        replay.suspend((queued.spec, argv, chains), shards, now);
                     }
                     replay.note_executed(queued.spec, &args);
                     outcome

@@ -123,17 +123,8 @@ impl Flash {
         Fetched::Later
     }
 
-    /// The same for keys that a command finds while it runs, and [uses](Self::use_all) them. If it can't wait, they are evicted.
-    pub fn fetch_late(
-        &self,
-        stubs: &Stubs<'_>,
-        can_wait: bool,
-        held: &mut dyn Held,
-        now: Time,
-    ) -> Fetched {
-        if !can_wait {
-            Self::give_up(stubs, held);
-        }
+    /// The same for keys that a command finds while it runs, and [uses](Self::use_all) them.
+    pub fn fetch_late(&self, stubs: &Stubs<'_>, held: &mut dyn Held, now: Time) -> Fetched {
         let fetched = self.fetch(stubs, true, held, now, &mut |fetch| {
             self.reads.push((fetch, Reader::Command));
         });
@@ -169,13 +160,6 @@ impl Flash {
         stubs
             .iter()
             .for_each(|(shard, key)| engine(held, *shard).release_value(key));
-    }
-
-    /// Evicts those that are not ready.
-    pub fn give_up(stubs: &Stubs<'_>, held: &mut dyn Held) {
-        stubs
-            .iter()
-            .for_each(|(shard, key)| engine(held, *shard).give_up_value(key));
     }
 
     /// Has a string read for a shard's own work. False if it turns out to be lost.
@@ -293,9 +277,10 @@ impl Keyspace<'_> {
         };
         let (stubs, now) = ([(shard.index(), key)], self.now().time);
         loop {
-            match flash.fetch_late(&stubs, self.is_in_steps(), self.shards, now) {
+            match flash.fetch_late(&stubs, self.shards, now) {
                 Fetched::All => return Ok(()),
-                Fetched::Later => self.pause()?,
+                Fetched::Later if self.is_in_steps() => self.pause()?,
+                Fetched::Later => return Err(CommandError::Interrupted),
                 Fetched::TooLong => return Err(CommandError::OutOfMemory),
             }
         }

@@ -26,19 +26,24 @@ from pymemcache.client.base import Client
 from resp import Connection
 
 DIGEST = "return redis.sha1hex(redis.call('get', {}[1]))"
+SORTING = "redis.setresp(3) return redis.call('sort', 'list', 'by', 'nosort', 'get', '*')"
+SWAPPING = "return redis.call('swapdb', 0, 2)"
 # K and L are keys of their own for each line.
 LINES = """GET K; GET K; GET K|MGET K L none K|STRLEN K; TYPE K; OBJECT ENCODING K; EXISTS K|GETRANGE K 100 -100|APPEND K x|SETRANGE K 700 x
 GETDEL K|GETEX K EX 900|GETSET K x|SET K x GET|SET K x NX|SET K x XX KEEPTTL|MSETNX K x L y|INCR K|INCRBYFLOAT K 1|EXPIRE K 900; PERSIST K
 RENAME K L|RENAMENX K L|COPY K L REPLACE|MOVE K 1; SELECT 1; GET K; SELECT 0|BITCOUNT K|BITPOS K 1|GETBIT K 99|SETBIT K 99 1|BITOP XOR K K L
 BITFIELD K INCRBY u8 8 1|PFADD K x|PFCOUNT K L|LPUSH K x|HGETALL K|SUNIONSTORE K none|DEL K|EVAL DECLARED 1 K|EVAL UNDECLARED 0 K
 WATCH K; MULTI; APPEND K x; GET L; EXEC|MULTI; EVAL UNDECLARED 0 K; GET L; EXEC|SELECT 2; MULTI; SELECT 0; GET K; EXEC
+MULTI; EVAL UNDECLARED 0 K; SELECT 0; EVAL UNDECLARED 0 L; CLIENT SETNAME K; EXEC; CLIENT GETNAME|SELECT 2; MULTI; EVAL SWAPPING 0; GET K; EXEC; SWAPDB 0 2; SELECT 0
+DEL list; RPUSH list K L; EVAL SORTING 0|DEL list; RPUSH list K; MULTI; SORT list BY nosort GET *; SELECT 0; GET L; EXEC
 DEL list; RPUSH list K L; SORT list BY nosort GET *|DEL list; RPUSH list K L; MULTI; SORT list BY nosort GET *; EXEC""".replace("\n", "|").split("|")
 LENGTHS = (512, 4_070, 20_000)
 
 
 def cases():
     for number, (line, length) in enumerate((line, length) for line in LINES for length in LENGTHS):
-        words = {"K": f"k{number}", "L": f"l{number}", "DECLARED": DIGEST.format("KEYS"), "UNDECLARED": DIGEST.format("ARGV")}
+        words = {"K": f"k{number}", "L": f"l{number}", "DECLARED": DIGEST.format("KEYS"), "UNDECLARED": DIGEST.format("ARGV"), "SORTING": SORTING,
+                 "SWAPPING": SWAPPING}
         pairs = {words["K"]: value(number, length), words["L"]: value(number + 1, length)}
         yield pairs, [[words.get(word, word) for word in command.split()] for command in f"{line}; MGET K L".split(";")]
 
@@ -94,7 +99,7 @@ def only_what_is_needed_is_read(context):
         require(len(present(link, numbers)) > 0.95 * len(numbers), "values are missing")
         require(status_field(server.pid, "VmHWM") < MEMORY + server.base_bytes, "memory above the limit")
         tiers = json.load(urllib.request.urlopen(f"http://127.0.0.1:{server.http_port}/-/overview"))["tiers"]
-        require([tier["name"] for tier in tiers if tier["keys"] and tier["hits"]] == ["memory", "flash"], f"the page shows {tiers}")
+        require([tier["name"] for tier in tiers if tier["keys"] and tier["hits"] and tier["written_bytes"] > MEMORY] == ["memory", "flash"], f"the page shows {tiers}")
 
 
 @check(timeout=90, **ONCE)

@@ -541,6 +541,10 @@ impl Connection {
         Some(&self.session.client()?.state)
     }
 
+    pub(crate) fn client_mut(&mut self) -> Option<&mut crate::request::Client> {
+        self.session.client_mut()
+    }
+
     /// Continues because there is room for replies again.
     #[inline]
     pub(crate) fn resume_after_send(&self) -> Progress {

@@ -543,7 +543,9 @@ impl<'n, B: Backend> Core<'n, B> {
             reply,
             writes,
             us,
-        }) = resume_long_command(&mut self.dispatcher, load)
+        }) = resume_long_command(&mut self.dispatcher, load, |id| {
+            self.connections.get_mut(id)?.client_mut()
+        })
         else {
             return;
         };
@@ -559,6 +561,10 @@ impl<'n, B: Backend> Core<'n, B> {
             if self.process.cluster.is_some() {
                 connection.tie_to_core();
             }
+            // Its news are sent only in the next turn.
+            connection.output.is_held |= connection
+                .client_mut()
+                .is_some_and(|client| client.has_news());
         }
         match writes.is_empty() {
             true => self.fill_late(destination, reply),

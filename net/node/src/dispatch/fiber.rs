@@ -14,6 +14,7 @@ use fulmar_commands::execute;
 use fulmar_commands::table::CommandSpec;
 use fulmar_engine::{Cache, Database, Key};
 use fulmar_protocol::CommandError;
+use fulmar_shard::Fetched;
 use fulmar_shard::StagedChain;
 use fulmar_shard::{Budget, Held, Now, Outcome, Pace, Placement, Shard, ShardIndex, ShardSet};
 
@@ -83,7 +84,13 @@ impl<'n> Fiber<'n> {
         reply: &mut Replies,
     ) -> Option<Outcome> {
         if self.coroutine.is_none() {
-            let Ok(stack) = DefaultStack::new(STACK_BYTES) else {
+            shards.select(self.database);
+            let stack = match shards.fetch_missing(self.spec, &self.args.args(), self.now.time) {
+                Fetched::All => DefaultStack::new(STACK_BYTES).ok(),
+                Fetched::Later => return None,
+                Fetched::TooLong => None,
+            };
+            let Some(stack) = stack else {
                 self.interrupt(shards, reply);
                 with_sink(form, reply, |sink| sink.error(&CommandError::OutOfMemory));
                 shards.note_shortage();

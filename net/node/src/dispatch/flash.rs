@@ -2,6 +2,7 @@
 
 use fulmar_cluster::ShardIndex;
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
+use fulmar_engine::Time;
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Fetched, Flash, Placement, Shard, Stubs};
@@ -189,6 +190,27 @@ impl<'n> Dispatcher<'n> {
 }
 
 impl HeldShards<'_, '_> {
+    /// Fetches what a queued command still lacks, since those before it have given its keys other values.
+    pub(crate) fn fetch_missing(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        now: Time,
+    ) -> Fetched {
+        let Some(flash) = &self.publisher.process.flash else {
+            return Fetched::All;
+        };
+        let mut stubs = self.stubs_of(spec, args);
+        stubs.retain(|(shard, key)| {
+            self.tokens
+                .shard(*shard)
+                .cache()
+                .peek_any(key, now)
+                .is_some_and(|item| !item.is_ready())
+        });
+        flash.tier.fetch_late(&stubs, self, now)
+    }
+
     /// Those keys of a command whose strings it may read from flash.
     pub(crate) fn stubs_of<'k>(
         &mut self,

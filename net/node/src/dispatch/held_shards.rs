@@ -45,8 +45,7 @@ pub(crate) struct HeldShards<'t, 'n> {
     pub(crate) endpoint: Endpoint,
     /// The client takes a cluster for one server.
     pub(crate) is_plain: bool,
-    /// A long script of a transaction is left in `suspended`. Otherwise it keeps the core until it ends.
-    pub(crate) may_suspend: bool,
+    /// A script or a long command that has not ended.
     pub(crate) suspended: Option<Rest<'n>>,
     /// A command that takes long is executed all the same.
     pub(crate) is_at_once: bool,
@@ -96,12 +95,8 @@ impl ShardSet for HeldShards<'_, '_> {
             Started::Ended(outcome) => outcome,
             Started::Suspended(mut script) => {
                 script.since_us = *self.long_since_us.get_or_insert(script.since_us);
-                if self.may_suspend {
-                    self.suspended = Some(Rest::Script(script));
-                    Outcome::Done
-                } else {
-                    script.run_to_end(self, reply)
-                }
+                self.suspended = Some(Rest::Script(script));
+                Outcome::Done
             }
         };
         self.database = database;

@@ -117,6 +117,8 @@ impl<'n> Dispatcher<'n> {
     pub(crate) fn begin_long(&mut self, mut long: LongCommand<'n>) {
         if let Rest::Handler(fiber) = &long.present {
             long.locked = match &long.rest {
+                // Such commands may select another database, or use the shards themselves.
+                Some(rest) if rest.transaction.has_stateful_rest() => None,
                 Some(rest) => self.lock(rest.transaction.commands(), &mut long.tokens),
                 None => self.lock(
                     [(fiber.spec, fiber.args.args())].into_iter(),
@@ -160,9 +162,12 @@ pub(crate) struct CommandOrigin {
 pub(crate) struct RestOfQueue {
     pub(crate) transaction: Transaction,
     pub(crate) database: Database,
+    /// A copy, so that no other client changes its rights in the middle.
     pub(crate) state: ClientState,
     pub(crate) registration: crate::client::registry::Registration,
     pub(crate) rights: Rights,
+    /// Its commands may change the client itself.
+    pub(crate) needs_client: bool,
 }
 
 #[derive(Default)]

@@ -682,7 +682,7 @@ impl<'n> Dispatcher<'n> {
             scan_part: ScanPart::ALL,
             endpoint: Endpoint::Primary,
             is_plain: false,
-            may_suspend: false,
+
             long_since_us: None,
             suspended: None,
             is_at_once: false,

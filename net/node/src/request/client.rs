@@ -289,6 +289,17 @@ impl Client {
         true
     }
 
+    /// Takes over what a long transaction has made of a copy of its state.
+    pub(super) fn adopt(&mut self, state: &ClientState, dispatcher: &Dispatcher<'_>) {
+        if state.tracking.is_on() && !self.state.tracking.is_on() {
+            // It has missed the transaction's reads.
+            dispatcher.process().tracking.invalidate(state.id, None);
+        }
+        let was_closing = std::mem::replace(&mut *self.state, state.clone()).is_closing;
+        // The copy's user may be outdated.
+        self.state.is_closing |= !self.look_up_user(dispatcher) || was_closing;
+    }
+
     /// Makes it the user of this name; false if there is none.
     pub(crate) fn take_certified(&mut self, name: &str, dispatcher: &Dispatcher<'_>) -> bool {
         let is_known = authenticate_by_certificate(
@@ -358,6 +369,10 @@ impl Client {
     /// Whether its last command may have removed what it has replied with.
     pub(crate) fn has_removed_last(&self) -> bool {
         (self.state.last_command).is_some_and(|id| id == CommandId::EXEC || id.spec().is_write())
+    }
+
+    pub(crate) fn has_news(&self) -> bool {
+        !self.news.is_empty()
     }
 
     /// Whether it has something to do without new input.

@@ -175,7 +175,7 @@ impl Client {
             let view = context.dispatcher.view();
             let copies = view.map_or(1, |view| 1 + view.topology().members().len());
             self.make_room(copies * request.bytes_count(), context)?;
-        } else if spec.scope == Scope::Script || is_exec && self.transaction.can_be_suspended() {
+        } else if spec.scope == Scope::Script || is_exec && self.transaction.has_script() {
             self.admit_script(request, &mask, context)?;
         }
         match context.take(&mask) {
@@ -473,7 +473,7 @@ impl Client {
         let dispatcher = &mut *context.dispatcher;
         let mut shards = dispatcher.shards(context.tokens, self.limited());
         shards.select(self.state.database);
-        (shards.allows_stale, shards.may_suspend) = (mode.reads_replicas, true);
+        shards.allows_stale = mode.reads_replicas;
         (shards.endpoint, shards.may_take_steps) = (self.endpoint(), may_take_steps);
         shards.waiter.clone_from(&self.waiter);
         shards.permit = permit;

@@ -13,6 +13,7 @@ use super::queue::continue_queue;
 use super::{Client, Context};
 use crate::dispatch::long_commands::Rest;
 use crate::dispatch::{CommandOrigin, Dispatcher, LongCommand};
+use crate::host::ConnectionId;
 use crate::shards::message::LargeWrites;
 use crate::shards::token::Hold;
 use crate::wire::form::{ReplyForm, with_sink};
@@ -71,9 +72,10 @@ pub(crate) struct Ended {
 
 /// Gives the next long command a time slice. `load`: whether the core has replies to send, and connections that wait.
 #[inline]
-pub(crate) fn resume_long_command(
+pub(crate) fn resume_long_command<'c>(
     dispatcher: &mut Dispatcher<'_>,
     load: (bool, bool),
+    client_of: impl FnOnce(ConnectionId) -> Option<&'c mut Client>,
 ) -> Option<Ended> {
     let process = dispatcher.process();
     let (mut long, slice_us) = dispatcher.long_commands.next(load, process)?;
@@ -102,7 +104,10 @@ pub(crate) fn resume_long_command(
             give_up(&mut long, dispatcher);
             true
         }
-        Resumption::Intact => run_slice(&mut long, slice_us, dispatcher),
+        Resumption::Intact => {
+            let client = client_of(long.origin.destination.connection);
+            run_slice(&mut long, client, slice_us, dispatcher)
+        }
     };
     drop(executing);
     if has_ended {
@@ -151,6 +156,7 @@ fn give_up<'n>(long: &mut LongCommand<'n>, dispatcher: &mut Dispatcher<'n>) {
 /// True if the command has ended, with the rest of its transaction.
 fn run_slice<'n>(
     long: &mut LongCommand<'n>,
+    client: Option<&mut Client>,
     slice_us: u64,
     dispatcher: &mut Dispatcher<'n>,
 ) -> bool {
@@ -161,7 +167,7 @@ fn run_slice<'n>(
     (shards.endpoint, shards.is_plain) = (long.endpoint, long.is_plain);
     let (outcome, now) = match &mut long.present {
         Rest::Script(script) => {
-            (shards.long_since_us, shards.may_suspend) = (Some(script.since_us), true);
+            shards.long_since_us = Some(script.since_us);
             if let Some(flash) = process
                 .flash
                 .as_ref()
@@ -211,7 +217,7 @@ fn run_slice<'n>(
     }
     if let Some(rest) = &mut long.rest {
         with_sink(form.unframed(), &mut long.reply, |sink| {
-            continue_queue(rest, &mut shards, (now, form), dispatcher, sink);
+            continue_queue((rest, client), &mut shards, (now, form), dispatcher, sink);
         });
     }
     let Some(next) = shards.suspended.take() else {

@@ -2,16 +2,18 @@
 
 use fulmar_commands::Replay;
 use fulmar_commands::server::ConnectionCommand;
+
 use fulmar_commands::table::Scope;
 use fulmar_commands::table::{CommandId, CommandSpec, Flags};
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::Flash;
+use fulmar_shard::Fetched;
 use fulmar_shard::{Bug, Now, Outcome, ShardSet, UNASKED_BYTES_MAX, ValueSink};
 use fulmar_shard::{Shard, StagedChain};
 
 use super::admit::permit_queued;
 use super::answer::answer_on_node;
+use super::jobs::long_queue::LongQueue;
 use super::jobs::news::News;
 use super::{Client, Context, Request};
 use crate::client::registry::Registration;
@@ -67,7 +69,7 @@ impl Client {
         let mut shards = context.dispatcher.shards(context.tokens, limited.as_ref());
         shards.select(self.state.database);
         shards.allows_stale = self.queue_mode().reads_replicas;
-        shards.may_suspend = self.transaction.can_be_suspended();
+
         shards.endpoint = self.endpoint();
         shards.is_plain = !self.mode().is_cluster_aware;
         let rights = match (self.origin.is_resp(), context.aside) {
@@ -75,6 +77,11 @@ impl Client {
             (true, Some(_)) => Rights::CheckedOnData,
             (false, _) => Rights::Checked,
         };
+        // Another node's frames need the whole reply.
+        let is_unframed = matches!(form, ReplyForm::Node { .. })
+            && (self.transaction.has_script()
+                || self.transaction.may_take_long()
+                || context.dispatcher.disk.is_some());
         let mut replay = Replayer {
             state: &mut self.state,
             registration: &self.registration,
@@ -82,10 +89,9 @@ impl Client {
             dispatcher: context.dispatcher,
             rights,
             counts_errors: matches!(form, ReplyForm::Resp(_)),
+
+            now,
         };
-        // Another node's frames need the whole reply.
-        let is_unframed = matches!(form, ReplyForm::Node { .. })
-            && (shards.may_suspend || self.transaction.may_take_long());
 
         let start = context.output.writer().len();
         let outcome = with_sink(
@@ -98,7 +104,12 @@ impl Client {
         );
         self.was_long = shards.suspended.is_some() && self.origin.can_wait();
         if let Some(present) = shards.suspended.take() {
+            let needs_client = self.origin.is_resp() && self.transaction.has_stateful_rest();
+            if needs_client && context.aside.is_none() {
+                self.begin(Box::new(LongQueue), ReplyForm::Silent);
+            }
             let rest = RestOfQueue {
+                needs_client,
                 transaction: std::mem::take(&mut self.transaction),
                 database: shards.database,
                 state: (*self.state).clone(),
@@ -158,23 +169,30 @@ impl Client {
 
 /// Executes the commands that are left of a queue behind a long one, up to the next.
 pub(super) fn continue_queue<'n>(
-    rest: &mut RestOfQueue,
+    (rest, client): (&mut RestOfQueue, Option<&mut Client>),
     shards: &mut HeldShards<'_, 'n>,
     (now, form): (Now, ReplyForm),
     dispatcher: &mut Dispatcher<'n>,
     sink: &mut dyn ValueSink,
 ) {
     shards.select(rest.database);
-    shards.may_suspend = true;
+    let mut news = Vec::new();
     let mut replay = Replayer {
         state: &mut rest.state,
         registration: &rest.registration,
-        news: &mut Vec::new(),
+        news: &mut news,
         dispatcher,
         rights: rest.rights,
         counts_errors: matches!(form, ReplyForm::Resp(_)),
+
+        now,
     };
     rest.transaction.execute(shards, now, &mut replay, sink);
+    rest.database = shards.database;
+    if let Some(client) = client.filter(|_| rest.needs_client) {
+        client.news.append(&mut news);
+        client.adopt(&rest.state, dispatcher);
+    }
 }
 
 /// What a queue needs of its client and the node.
@@ -186,6 +204,8 @@ struct Replayer<'a, 'n> {
     rights: Rights,
     /// Its reply goes straight to a client.
     counts_errors: bool,
+
+    now: Now,
 }
 
 impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
@@ -209,6 +229,7 @@ impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
             ));
             return Outcome::Failed;
         }
+
         let client = (&mut *self.state, self.registration, &mut *self.news);
         let outcome = answer_on_node(
             command,
@@ -222,29 +243,25 @@ impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
         outcome
     }
 
-    fn execute_long(
+    fn suspend(
         &mut self,
-        command: (&'static CommandSpec, Argv<'_>, &mut [Option<StagedChain>]),
-        may_suspend: bool,
+        (spec, argv, chains): (&'static CommandSpec, Argv<'_>, &mut [Option<StagedChain>]),
         shards: &mut HeldShards<'_, 'n>,
         now: Now,
-        reply: &mut dyn ValueSink,
-    ) -> Outcome {
-        if !may_suspend || !command.0.may_take_long() {
-            return shards.execute_at_once(command, now, reply);
-        }
-        let (spec, argv, chains) = command;
-
+    ) {
         let args = Pending::new(&argv, chains.iter_mut().map(Option::take).collect());
         shards.suspended = Some(Rest::Handler(Fiber::new(spec, args, shards.database, now)));
-        Outcome::Done
     }
 
-    /// Its strings were fetched before the transaction. But one may be gone if that has taken very long or very much memory.
-    fn prepare(&mut self, spec: &CommandSpec, args: &[&[u8]], shards: &mut HeldShards<'_, '_>) {
-        if self.dispatcher.disk.is_some() && spec.scope != Scope::Script {
-            Flash::give_up(&shards.stubs_of(spec, args), shards);
-        }
+    /// A script fetches its strings by itself.
+    fn is_ready(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        shards: &mut HeldShards<'_, '_>,
+    ) -> bool {
+        spec.scope == Scope::Script
+            || shards.fetch_missing(spec, args, self.now.time) == Fetched::All
     }
 
     fn note_executed(&mut self, spec: &CommandSpec, args: &[&[u8]]) {

@@ -26,12 +26,14 @@ pub(super) async fn long_scripts(client: &mut Client) -> Option<()> {
             pick(&mut client.rng, &["10000", "50000", "400000"])
         ]];
         if client.one_in(4) {
-            commands = [
-                vec![command!["MULTI"]],
-                commands,
-                vec![command!["GET", key], command!["EXEC"]],
-            ]
-            .concat();
+            if client.rng.bool() {
+                commands.extend([
+                    command!["SELECT", "0"],
+                    command!["CLIENT", "SETNAME", "slow"],
+                ]);
+            }
+            commands.push(command!["GET", key]);
+            commands = super::in_transaction(commands);
         }
         connection.pipeline(&commands).await?;
         let us = client.rng.u64(..600 * MS);

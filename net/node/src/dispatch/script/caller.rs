@@ -209,7 +209,6 @@ impl Caller<'_, '_, '_> {
         if let Some(flash) = &process.flash {
             match flash.tier.fetch_late(
                 &self.shards.stubs_of(spec, args),
-                self.shards.may_suspend,
                 self.shards,
                 self.now.time,
             ) {
@@ -303,7 +302,8 @@ impl Caller<'_, '_, '_> {
             // Most of the time of these goes into making Lua's values, and a pop must know that the script has room for them.
             let only_copies =
                 spec.returns_data(args) && (spec.may_take_steps || spec.only_drains());
-            if self.shards.may_suspend && !only_copies && !reply.nests_pairs() {
+            // A long call replies in RESP2. SORT's reply has no pairs, and its patterns may wait for flash.
+            if spec.has_other_keys(args) || !only_copies && !reply.nests_pairs() {
                 let fiber = Fiber::new(spec, Pending::of(args), self.shards.database, self.now);
                 self.long_call = Some(LongCall::Running(fiber, is_recorded.then_some(shard)));
                 return true;

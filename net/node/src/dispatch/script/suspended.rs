@@ -112,26 +112,6 @@ impl<'n> Suspended<'n> {
         outcome
     }
 
-    /// Runs it as a part of something that can't be suspended. Its core serves nobody meanwhile, so it is ended when
-    /// `BUSY` would be due.
-    pub(crate) fn run_to_end(
-        mut self,
-        shards: &mut HeldShards<'_, 'n>,
-        reply: &mut dyn ValueSink,
-    ) -> Outcome {
-        let process = shards.publisher.process;
-        loop {
-            if process.scripts.watchdog.is_busy(self.elapsed_us(process)) {
-                let error = "ERR Script ended, since it ran for longer than lua-time-limit allows.";
-                self.interpreter.abort(error);
-            }
-            if let Some(outcome) = self.resume(SLICE_US_MAX, shards, reply) {
-                self.finish(&shards.scripts);
-                return outcome;
-            }
-        }
-    }
-
     /// To be called when it has ended.
     pub(crate) fn finish(self, scripts: &CoreScripts<'_>) {
         scripts

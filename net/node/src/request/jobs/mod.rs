@@ -5,6 +5,7 @@ pub(crate) mod blocking;
 pub(crate) mod delmatch;
 mod gather;
 pub(crate) mod key_dump;
+pub(super) mod long_queue;
 pub(crate) mod long_reply;
 pub(crate) mod news;
 pub(crate) mod overview;
