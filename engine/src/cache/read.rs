@@ -220,16 +220,16 @@ impl Cache {
     /// Prefetches what calls on `keys` will read, so that their cache misses overlap: first all buckets of
     /// the index, then the items, then, if a use moves items, their neighbours in the list. Changes nothing.
     /// It pays from two keys on.
-    #[inline]
-    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k Key<'k>> + Clone) {
-        for key in keys.clone() {
-            self.index.prefetch(&self.slab, key.range(), key.hash());
+    #[inline(never)]
+    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k Key<'k>>) {
+        let (mut lookups, mut keys_count) = ([None; PREFETCHED_MAX], 0);
+        for (lookup, key) in lookups.iter_mut().zip(keys) {
+            *lookup = self.index.prefetch(&self.slab, key.range(), key.hash());
+            keys_count += 1;
         }
         let (mut candidates, mut count) = ([Handle(0); PREFETCHED_MAX], 0);
-        for key in keys {
-            let found = self
-                .index
-                .find(&self.slab, key.range(), key.hash(), |_| true);
+        for lookup in lookups[..keys_count].iter().flatten() {
+            let found = lookup.find(&self.slab, |_| true);
             if let (Some(handle), Some(place)) = (found, candidates.get_mut(count)) {
                 self.slab.prefetch(handle);
                 *place = handle;

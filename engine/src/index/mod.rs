@@ -25,7 +25,7 @@ pub use cursor::{cursor_of_range, range_of_cursor};
 use databases::Databases;
 use pool::{Pool, Surroundings};
 use range::RangeIndex;
-use table::Table;
+use table::{Lookup, Table};
 
 use std::ops::Range;
 
@@ -123,9 +123,9 @@ impl Index {
 
     /// Starts to load what `find` reads first.
     #[inline]
-    pub(crate) fn prefetch(&self, slab: &Slab, range: u16, hash: u64) {
+    pub(crate) fn prefetch(&self, slab: &Slab, range: u16, hash: u64) -> Option<Lookup<'_>> {
         let range = self.databases.range(range);
-        range.table_of(hash).prefetch(slab, hash);
+        range.table_of(hash).prefetch(slab, hash)
     }
 
     /// Adds an entry. Moves at most one table's entries, and the tables of one page twice; asks `items` about

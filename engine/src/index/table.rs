@@ -37,6 +37,35 @@ pub(super) fn place_of(hash: u64) -> usize {
     (hash >> 8) as usize % PLACES_COUNT
 }
 
+/// A search whose home bucket is known, but not read yet.
+#[derive(Clone, Copy)]
+pub(crate) struct Lookup<'t> {
+    table: &'t Table,
+    home: LineId,
+    hash: u64,
+}
+
+impl Lookup<'_> {
+    #[inline(always)]
+    pub(crate) fn find(
+        self,
+        slab: &Slab,
+        mut is_match: impl FnMut(Handle) -> bool,
+    ) -> Option<Handle> {
+        // Nearly always the first entry with its tag in its home bucket is the one, or there is none.
+        let bucket: &Bucket = slab.line(self.home);
+        match bucket
+            .with_tag(tag_of(self.hash))
+            .next()
+            .map(|slot| bucket.handle(slot))
+        {
+            Some(handle) if is_match(handle) => Some(handle),
+            None if bucket.spilled() == 0 => None,
+            _ => self.table.search(slab, self.hash, is_match),
+        }
+    }
+}
+
 /// One table: where its buckets are.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Table {
@@ -117,10 +146,9 @@ impl Table {
 
     /// Starts to load the bucket where an entry with this hash belongs.
     #[inline]
-    pub(super) fn prefetch(&self, slab: &Slab, hash: u64) {
-        if self.buckets_count > 0 {
-            slab.prefetch_line(self.start.plus(self.home(place_of(hash))));
-        }
+    pub(super) fn prefetch(&self, slab: &Slab, hash: u64) -> Option<Lookup<'_>> {
+        self.lookup(hash)
+            .inspect(|lookup| slab.prefetch_line(lookup.home))
     }
 
     #[inline(always)]
@@ -128,24 +156,24 @@ impl Table {
         &self,
         slab: &Slab,
         hash: u64,
-        mut is_match: impl FnMut(Handle) -> bool,
+        is_match: impl FnMut(Handle) -> bool,
     ) -> Option<Handle> {
+        self.lookup(hash)?.find(slab, is_match)
+    }
+
+    #[inline(always)]
+    fn lookup(&self, hash: u64) -> Option<Lookup<'_>> {
         if self.buckets_count == 0 {
             return None;
         }
-        // Nearly always the first entry with its tag in its home bucket is the one, or there is none.
-        let bucket: &Bucket = slab.line(self.start.plus(self.home(place_of(hash))));
-        match bucket
-            .with_tag(tag_of(hash))
-            .next()
-            .map(|slot| bucket.handle(slot))
-        {
-            Some(handle) if is_match(handle) => Some(handle),
-            None if bucket.spilled() == 0 => None,
-            _ => self.search(slab, hash, is_match),
-        }
+        Some(Lookup {
+            table: self,
+            home: self.start.plus(self.home(place_of(hash))),
+            hash,
+        })
     }
 
+    #[cold]
     #[inline(never)]
     fn search(
         &self,

@@ -53,7 +53,7 @@ impl<'k> PrefetchBatch<'k> {
 
     /// The keys of one shard.
     #[inline]
-    pub fn of(&self, shard: ShardIndex) -> impl Iterator<Item = &Key<'k>> + Clone {
+    pub fn of(&self, shard: ShardIndex) -> impl Iterator<Item = &Key<'k>> {
         self.0
             .iter()
             .filter(move |(of, _)| *of == shard)
