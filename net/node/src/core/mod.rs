@@ -557,6 +557,7 @@ impl<'n, B: Backend> Core<'n, B> {
                 us,
                 connection.client_state(),
             );
+            connection.mark_active(self.dispatcher.now());
             // It may have published messages.
             if self.process.cluster.is_some() {
                 connection.tie_to_core();
