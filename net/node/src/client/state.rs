@@ -311,6 +311,7 @@ impl ClientState {
             (matches!(self.address, ClientAddress::Unix(_)), 'U'),
             (self.is_readonly, 'r'),
             (self.is_no_evict, 'e'),
+            (self.is_no_touch, 'T'),
         ];
         if flags.iter().all(|(is_set, _)| !is_set) {
             return out.write_char('N');
