@@ -63,3 +63,29 @@ def tell_their_news_to_the_cluster(context):
             frames(link, transaction(("SET", cluster.key_of(node), 1), LONG, ("ACL", "SETUSER", f"user{number}"), ("CLIENT", "SETNAME", number)))
             require(cluster.nodes[1].call("ACL", "GETUSER", f"user{number}"), "the other node lacks the user")
             require(link.ok("CLIENT", "GETNAME") == b"%d" % number, "the name is lost")
+
+
+@check(timeout=60, only="fulmar")
+def apply_their_own_changes_of_rights(context):
+    writes = [("SET", "k", 1), ("EVAL", "return redis.call('set', 'k', 1)", 0)]
+    with context.serve() as server, Connection(server.port) as link:
+        link.ok("ACL", "SETUSER", "reader", "on", "nopass", "+@all", "-set", "~*")
+        for change in (("AUTH", "reader", "x"), ("ACL", "SETUSER", "writer", "-set")):
+            for first in ([change], [change, LONG], [LONG, change], [LONG, change, LONG]):
+                link.ok("ACL", "SETUSER", "writer", "on", "nopass", "+@all", "~*")
+                link.ok("AUTH", "writer", "x")
+                frames(link, transaction(*first, *writes))
+                require(link.ok("GET", "k") is None, f"it has written after {first}")
+
+
+@check(timeout=60, only="fulmar")
+def track_what_they_ask_for(context):
+    with context.serve() as server, Connection(server.port) as link:
+        frames(link, [("HELLO", 3), ("CLIENT", "TRACKING", "ON", "OPTIN"), *transaction(LONG, ("CLIENT", "CACHING", "YES"), LONG, ("GET", "k"))])
+        require(b"invalidate" in b"".join(frames(link, [("SET", "k", 1), ("PING",)])), "the key is not tracked")
+
+
+@check(timeout=60, only="fulmar")
+def are_not_idle(context):
+    with context.serve(timeout=1, script_time_limit=2_500) as server, Connection(server.port) as link:
+        require(frames(link, transaction(ENDLESS, ("PING",)))[-1].endswith(b"+PONG\r\n"), "the reply is wrong")

@@ -134,12 +134,19 @@ impl Flash {
         fetched
     }
 
-    /// Frees what it can during a script that no other command follows, since that fetches again what it needs.
-    pub fn trim_in_script(&self, shard: &mut Shard) {
+    /// Frees what it can in a shard that a long command holds. Fetched strings go only if room is short, and never those of `kept`.
+    pub fn trim_held(&self, shard: &mut Shard, kept: &Stubs<'_>, now: Time) {
+        let (index, cache) = (shard.index(), &mut shard.cache);
+        let leases: Vec<_> = kept
+            .iter()
+            .filter(|(of, _)| *of == index)
+            .filter_map(|(_, key)| cache.hold(key, now))
+            .collect();
         match self.has_room_ahead() {
-            true => shard.cache.trim_segments(),
-            false => shard.cache.trim_flash(),
+            true => cache.trim_segments(),
+            false => cache.trim_flash(),
         }
+        leases.into_iter().for_each(|lease| cache.release(lease));
     }
 
     /// The read of a string that will be needed soon, if there is room.

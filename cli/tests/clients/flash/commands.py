@@ -23,7 +23,7 @@ from flash.cold import (
 from harness import free_port, require, status_field, wait_until
 from keeping.data import frames, send_all
 from pymemcache.client.base import Client
-from resp import Connection
+from resp import Connection, bulk
 
 DIGEST = "return redis.sha1hex(redis.call('get', {}[1]))"
 SORTING = "redis.setresp(3) return redis.call('sort', 'list', 'by', 'nosort', 'get', '*')"
@@ -136,3 +136,14 @@ def the_lowest_memory_limit_has_room_beside_the_write_buffers(context):
         link.ok("CONFIG", "SET", "maxmemory", re.search(rb"at least (\d+)", refusal)[1])
         write(link, range(100))
         require(len(present(link, range(100))) == 100, "values are missing")
+
+
+@check(timeout=90, **ONCE)
+def a_transaction_frees_what_it_has_read(context):
+    with flash_flags() as flags, context.serve(**flags) as server, Connection(server.port) as link:
+        write(link, range(COUNT))
+        first = existing(link, range(COUNT))[0]
+        script = "for i = 0, 3000 do redis.call('get', 'cold:' .. i) end return 1"
+        reply = frames(link, [("MULTI",), ("EVAL", script, 0), ("GET", f"cold:{first}"), ("EXEC",)])[-1]
+        require(reply == b"*2\r\n:1\r\n" + bulk(value(first)), f"the reply is {reply[:99]}")
+        existing(link, range(COUNT))

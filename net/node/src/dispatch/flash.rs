@@ -8,6 +8,7 @@ use fulmar_protocol::CommandError;
 use fulmar_shard::{Fetched, Flash, Placement, Shard, Stubs};
 
 use super::Dispatcher;
+use super::fiber::Fiber;
 use super::halt::{Attempt, Event};
 use super::held_shards::HeldShards;
 use super::waits::Wake;
@@ -190,7 +191,24 @@ impl<'n> Dispatcher<'n> {
 }
 
 impl HeldShards<'_, '_> {
-    /// Fetches what a queued command still lacks, since those before it have given its keys other values.
+    /// Frees the buffers of flash between two time slices, since nobody else gets the shards. Only `paused` keeps its strings.
+    pub(crate) fn trim_flash(&mut self, paused: Option<&Fiber<'_>>) {
+        let Some(flash) = &self.publisher.process.flash else {
+            return;
+        };
+        let (mut kept, mut now) = (Vec::new(), Time(0));
+        if let Some(fiber) = paused {
+            self.database = fiber.database;
+            (kept, now) = (
+                self.stubs_of(fiber.spec, &fiber.args.args()),
+                fiber.now.time,
+            );
+        }
+        self.tokens
+            .for_each(|shard| flash.tier.trim_held(shard, &kept, now));
+    }
+
+    /// Fetches what a queued command lacks by now: those before it may have needed the memory, or given its keys other values.
     pub(crate) fn fetch_missing(
         &mut self,
         spec: &CommandSpec,

@@ -38,6 +38,8 @@ pub(crate) struct HeldShards<'t, 'n> {
     pub(crate) publisher: Publisher<'n>,
     /// The client whose rights limit the commands of scripts; `None`: they are not limited.
     pub(crate) client: Option<&'t ClientState>,
+    /// Replaces it once its transaction has changed its rights.
+    pub(crate) changed_client: Option<Box<ClientState>>,
     /// Scripts may read the values of replicas.
     pub(crate) allows_stale: bool,
     pub(crate) scan_part: ScanPart,
@@ -62,6 +64,12 @@ pub(crate) struct HeldShards<'t, 'n> {
 }
 
 impl HeldShards<'_, '_> {
+    /// The client whose rights limit a script now.
+    #[inline]
+    pub(crate) fn limited(&self) -> Option<&ClientState> {
+        self.changed_client.as_deref().or(self.client)
+    }
+
     /// Executes a command that takes long where it can't be suspended.
     pub(crate) fn execute_at_once(
         &mut self,

@@ -45,6 +45,16 @@ pub(crate) enum Rest<'n> {
     Handler(Box<Fiber<'n>>),
 }
 
+impl<'n> Rest<'n> {
+    /// The handler that has paused in the middle of its work, if any.
+    pub(crate) fn fiber(&self) -> Option<&Fiber<'n>> {
+        match self {
+            Self::Script(script) => script.called(),
+            Self::Handler(fiber) => Some(fiber),
+        }
+    }
+}
+
 pub(crate) struct LongCommand<'n> {
     pub(crate) present: Rest<'n>,
     /// With locks it has these only during a time slice.

@@ -678,6 +678,7 @@ impl<'n> Dispatcher<'n> {
             database: Database::FIRST,
             publisher: self.publisher(),
             client,
+            changed_client: None,
             allows_stale: false,
             scan_part: ScanPart::ALL,
             endpoint: Endpoint::Primary,

@@ -109,6 +109,10 @@ pub(crate) fn resume_long_command<'c>(
             run_slice(&mut long, client, slice_us, dispatcher)
         }
     };
+    if executing.is_some() {
+        // Its transaction may have used CLIENT CACHING.
+        long.tracking = process.tracking.executors.client(dispatcher.core());
+    }
     drop(executing);
     if has_ended {
         return Some(end(long, dispatcher));
@@ -165,18 +169,13 @@ fn run_slice<'n>(
     let due = may_rest.then(|| process.host.cpu_time() + Duration::from_micros(slice_us));
     let mut shards = dispatcher.shards(&mut long.tokens, long.client.as_ref());
     (shards.endpoint, shards.is_plain) = (long.endpoint, long.is_plain);
+    if long.locked.is_none() {
+        shards.trim_flash(long.present.fiber());
+    }
     let (outcome, now) = match &mut long.present {
         Rest::Script(script) => {
             shards.long_since_us = Some(script.since_us);
-            if let Some(flash) = process
-                .flash
-                .as_ref()
-                .filter(|_| long.rest.is_none() && !script.is_in_call())
-            {
-                shards
-                    .tokens
-                    .for_each(|shard| flash.tier.trim_in_script(shard));
-            }
+
             (
                 with_sink(form.unframed(), &mut long.reply, |sink| {
                     script.resume(slice_us, &mut shards, sink)
@@ -223,6 +222,7 @@ fn run_slice<'n>(
     let Some(next) = shards.suspended.take() else {
         return true;
     };
+    long.client = shards.limited().cloned();
     finish(std::mem::replace(&mut long.present, next), dispatcher);
     long.update_charge();
     false

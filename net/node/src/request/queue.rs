@@ -1,5 +1,7 @@
 //! Keeps the commands of a transaction, and executes them at EXEC.
 
+use std::sync::Arc;
+
 use fulmar_commands::Replay;
 use fulmar_commands::server::ConnectionCommand;
 
@@ -120,9 +122,10 @@ impl Client {
                 rest.transaction.shards_needed(shards.count()),
                 context.output.replies().split_off(start),
             );
+            let client = shards.limited().cloned();
             let mut long =
                 context.detach(present, &needed, self, (CommandId::EXEC, &[b"EXEC"], form));
-            (long.reply, long.rest) = (begun, Some(Box::new(rest)));
+            (long.reply, long.rest, long.client) = (begun, Some(Box::new(rest)), client);
             context.dispatcher.begin_long(long);
         } else if is_unframed {
             let reply = form.frame(
@@ -230,6 +233,7 @@ impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
             return Outcome::Failed;
         }
 
+        let user = Arc::clone(&self.state.user);
         let client = (&mut *self.state, self.registration, &mut *self.news);
         let outcome = answer_on_node(
             command,
@@ -237,6 +241,16 @@ impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
             (self.dispatcher, Some(shards.tokens)),
             reply,
         );
+        if matches!(command, ConnectionCommand::Acl(_))
+            && let Some(renewed) = self
+                .registration
+                .renewed(&user, &self.dispatcher.process().access.users())
+        {
+            self.state.user = Arc::clone(renewed);
+        }
+        if self.rights != Rights::Checked && !Arc::ptr_eq(&user, &self.state.user) {
+            shards.changed_client = Some(Box::new(self.state.clone()));
+        }
         let is_noted = self.state.tracking.is_next_noted() && !Bug::IgnoresCachingInMulti.is_on();
         (self.dispatcher.process().tracking.executors)
             .set_keeps_values(self.dispatcher.core(), is_noted);

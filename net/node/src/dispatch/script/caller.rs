@@ -102,7 +102,7 @@ impl Host for Caller<'_, '_, '_> {
         };
         Some(
             self.shards
-                .client
+                .limited()
                 .is_none_or(|client| client.user.check(spec, args).is_ok()),
         )
     }
@@ -175,7 +175,7 @@ impl Caller<'_, '_, '_> {
             return refuse("ERR Write commands are not allowed from read-only scripts.");
         }
         let process = self.shards.publisher.process;
-        if let Some(client) = self.shards.client
+        if let Some(client) = self.shards.limited()
             && let Err(denied) = client.user.check(spec, args)
         {
             let refusal = Refusal {

@@ -10,6 +10,7 @@ use fulmar_shard::{Now, Outcome, ValueSink};
 use super::caller::{Caller, SLICE_US_MAX, TimeSlice};
 use super::long_call::LongCall;
 use super::memory::ScriptMemory;
+use crate::dispatch::fiber::Fiber;
 use crate::dispatch::held_shards::HeldShards;
 use crate::process::Process;
 use crate::script::interpreters::Pooled;
@@ -44,8 +45,12 @@ impl<'n> Suspended<'n> {
         process.host.clock_us().saturating_sub(self.since_us)
     }
 
-    pub(crate) fn is_in_call(&self) -> bool {
-        self.long_call.is_some()
+    /// The long command that it waits for.
+    pub(crate) fn called(&self) -> Option<&Fiber<'n>> {
+        match self.long_call.as_ref()? {
+            LongCall::Running(fiber, _) => Some(fiber),
+            LongCall::Replied(_) => None,
+        }
     }
 
     /// The error with which it must end now, if any.
