@@ -139,6 +139,7 @@ def measure(subject: Subject, values: list[bytes], file: str) -> None:
             show("uniform, one at a time", subject.load(f"{cold} --ratio 0:1 -c 1 -n 10000 --seed {seed}"))
             if subject.kind == "flash":
                 print(f"{'direct':9}p99 {direct_p99_us(subject.folder / 'cache.flash', 8 * subject.options.mib << 20):.0f} us")
+        show("in memory, one at a time", subject.load(f"--keys 100 --key-size 21 --values {file} --prefill --ratio 0:1 -c 1 -n 10000"))
         show("uniform, pipelines of 16", subject.load(f"{cold} --ratio 0:1 -c 4 -P 16 -n 100000 --seed 8"))
         print(f"{subject.kind:9}at most {subject.figure('status', 'VmHWM') >> 10} MiB resident")
         if subject.kind == "flash":
