@@ -4,6 +4,7 @@ import json
 import re
 import time
 import urllib.request
+from itertools import product
 
 from checks import check
 from flash.cold import (
@@ -34,14 +35,16 @@ GETDEL K|GETEX K EX 900|GETSET K x|SET K x GET|SET K x NX|SET K x XX KEEPTTL|MSE
 RENAME K L|RENAMENX K L|COPY K L REPLACE|MOVE K 1; SELECT 1; GET K; SELECT 0|BITCOUNT K|BITPOS K 1|GETBIT K 99|SETBIT K 99 1|BITOP XOR K K L
 BITFIELD K INCRBY u8 8 1|PFADD K x|PFCOUNT K L|LPUSH K x|HGETALL K|SUNIONSTORE K none|DEL K|EVAL DECLARED 1 K|EVAL UNDECLARED 0 K
 WATCH K; MULTI; APPEND K x; GET L; EXEC|MULTI; EVAL UNDECLARED 0 K; GET L; EXEC|SELECT 2; MULTI; SELECT 0; GET K; EXEC
-MULTI; EVAL UNDECLARED 0 K; SELECT 0; EVAL UNDECLARED 0 L; CLIENT SETNAME K; EXEC; CLIENT GETNAME|SELECT 2; MULTI; EVAL SWAPPING 0; GET K; EXEC; SWAPDB 0 2; SELECT 0
+MULTI; EVAL UNDECLARED 0 K; SELECT 0; EVAL UNDECLARED 0 L; CLIENT SETNAME K; EXEC; CLIENT GETNAME
 DEL list; RPUSH list K L; EVAL SORTING 0|DEL list; RPUSH list K; MULTI; SORT list BY nosort GET *; SELECT 0; GET L; EXEC
 DEL list; RPUSH list K L; SORT list BY nosort GET *|DEL list; RPUSH list K L; MULTI; SORT list BY nosort GET *; EXEC""".replace("\n", "|").split("|")
 LENGTHS = (512, 4_070, 20_000)
+# These commands meet their strings only in the middle of a transaction.
+LATE_LINES = [f"SELECT 2; MULTI; EVAL SWAPPING 0; {line}; EXEC; SWAPDB 0 2; SELECT 0" for line in (*LINES, "COPY K L DB 1") if "MULTI" not in line]
 
 
 def cases():
-    for number, (line, length) in enumerate((line, length) for line in LINES for length in LENGTHS):
+    for number, (line, length) in enumerate([*product(LINES, LENGTHS), *product(LATE_LINES, [600])]):
         words = {"K": f"k{number}", "L": f"l{number}", "DECLARED": DIGEST.format("KEYS"), "UNDECLARED": DIGEST.format("ARGV"), "SORTING": SORTING,
                  "SWAPPING": SWAPPING}
         pairs = {words["K"]: value(number, length), words["L"]: value(number + 1, length)}
