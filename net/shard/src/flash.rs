@@ -8,9 +8,9 @@ use fulmar_protocol::CommandError;
 
 use crate::change::Consumer;
 use crate::{
-    Account, Budget, Change, Charge, Held, Keyspace, Now, Purpose, Shard, ShardIndex, Shortage,
+    Account, Budget, Cause, Change, Charge, Effect, Held, KeyEvent, Keyspace, Now, Purpose, Shard,
+    ShardIndex, Shortage,
 };
-use crate::{Cause, Effect, KeyEvent};
 
 /// A command waits while the fetched strings of others have this fraction of the memory limit. Reading ahead stops at half of it.
 const FETCHED_DIVISOR: usize = 16;

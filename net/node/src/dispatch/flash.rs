@@ -2,8 +2,7 @@
 
 use fulmar_cluster::ShardIndex;
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
-use fulmar_engine::Time;
-use fulmar_engine::{Database, Key};
+use fulmar_engine::{Database, Key, Time};
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Fetched, Flash, Placement, Shard, Stubs};
 

@@ -683,7 +683,6 @@ impl<'n> Dispatcher<'n> {
             scan_part: ScanPart::ALL,
             endpoint: Endpoint::Primary,
             is_plain: false,
-
             long_since_us: None,
             suspended: None,
             is_at_once: false,

@@ -175,7 +175,6 @@ fn run_slice<'n>(
     let (outcome, now) = match &mut long.present {
         Rest::Script(script) => {
             shards.long_since_us = Some(script.since_us);
-
             (
                 with_sink(form.unframed(), &mut long.reply, |sink| {
                     script.resume(slice_us, &mut shards, sink)

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use fulmar_commands::Replay;
 use fulmar_commands::server::ConnectionCommand;
-
 use fulmar_commands::table::Scope;
 use fulmar_commands::table::{CommandId, CommandSpec, Flags};
 use fulmar_protocol::command::Argv;
@@ -71,7 +70,6 @@ impl Client {
         let mut shards = context.dispatcher.shards(context.tokens, limited.as_ref());
         shards.select(self.state.database);
         shards.allows_stale = self.queue_mode().reads_replicas;
-
         shards.endpoint = self.endpoint();
         shards.is_plain = !self.mode().is_cluster_aware;
         let rights = match (self.origin.is_resp(), context.aside) {
@@ -91,7 +89,6 @@ impl Client {
             dispatcher: context.dispatcher,
             rights,
             counts_errors: matches!(form, ReplyForm::Resp(_)),
-
             now,
         };
 
@@ -187,7 +184,6 @@ pub(super) fn continue_queue<'n>(
         dispatcher,
         rights: rest.rights,
         counts_errors: matches!(form, ReplyForm::Resp(_)),
-
         now,
     };
     rest.transaction.execute(shards, now, &mut replay, sink);
@@ -207,7 +203,6 @@ struct Replayer<'a, 'n> {
     rights: Rights,
     /// Its reply goes straight to a client.
     counts_errors: bool,
-
     now: Now,
 }
 
@@ -232,7 +227,6 @@ impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
             ));
             return Outcome::Failed;
         }
-
         let user = Arc::clone(&self.state.user);
         let client = (&mut *self.state, self.registration, &mut *self.news);
         let outcome = answer_on_node(

@@ -4,12 +4,12 @@ use super::FollowerSender;
 use super::batch::{Batch, SendContext};
 use super::item::Sent;
 use super::transfers::Origin;
-use crate::Range;
-use crate::Term;
-use crate::replication::Wanted;
 use crate::replication::limits::{BATCH_OVERRUN_FACTOR, BATCH_SCAN_MAX, PART_BYTES_MAX};
 use crate::replication::limits::{FLUSH_COST_BYTES, SET_BYTES_MAX};
-use crate::replication::{Effect, EntryKind, Lane, LogEntry, LogKind, LogOffset, Stamp, Tail};
+use crate::replication::{
+    Effect, EntryKind, Lane, LogEntry, LogKind, LogOffset, Stamp, Tail, Wanted,
+};
+use crate::{Range, Term};
 
 impl FollowerSender {
     pub(super) fn read_log(&mut self, context: &SendContext<'_>, batch: &mut Batch<'_>) {
