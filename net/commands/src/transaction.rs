@@ -57,19 +57,25 @@ pub trait Replay<Shards> {
         reply: &mut dyn ReplySink,
     ) -> Outcome;
 
-    /// Takes a command that [takes long](Outcome::TakesLong) or is not ready, and suspends the transaction.
-    fn suspend(
+    /// Takes a command that [takes long](Outcome::TakesLong) or is not ready. It suspends the transaction if it `may`, or else
+    /// executes the command at once.
+    fn execute_long(
         &mut self,
         command: (&'static CommandSpec, Argv<'_>, &mut [Option<StagedChain>]),
+        may: bool,
         shards: &mut Shards,
         now: Now,
-    );
+        reply: &mut dyn ValueSink,
+    ) -> Outcome;
 
     /// Whether a queued command on data can be executed without waiting.
-    fn is_ready(&mut self, spec: &CommandSpec, args: &[&[u8]], shards: &mut Shards) -> bool {
-        let _ = (spec, args, shards);
-        true
-    }
+    fn is_ready(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        shards: &mut Shards,
+        now: Now,
+    ) -> bool;
 
     /// Is called after a queued command on data was executed, while its shards are still held.
     fn note_executed(&mut self, spec: &CommandSpec, args: &[&[u8]]) {
@@ -676,12 +682,21 @@ impl Transaction {
                     Err(error) => fail(&error, reply),
                 },
                 (Ok(()), _) => {
-                    let outcome = match replay.is_ready(queued.spec, &args, shards) {
+                    let is_ready = replay.is_ready(queued.spec, &args, shards, now);
+                    let mut outcome = match is_ready {
                         true => execute(queued.spec, &argv, chains, shards, now, reply),
                         false => Outcome::TakesLong,
                     };
                     if outcome == Outcome::TakesLong {
-                        replay.suspend((queued.spec, argv, chains), shards, now);
+                        // The caller has prepared only for these suspensions.
+                        let may = !is_ready || queued.spec.may_take_long();
+                        outcome = replay.execute_long(
+                            (queued.spec, argv, chains),
+                            may,
+                            shards,
+                            now,
+                            reply,
+                        );
                     }
                     replay.note_executed(queued.spec, &args);
                     outcome

@@ -89,7 +89,6 @@ impl Client {
             dispatcher: context.dispatcher,
             rights,
             counts_errors: matches!(form, ReplyForm::Resp(_)),
-            now,
         };
 
         let start = context.output.writer().len();
@@ -184,7 +183,6 @@ pub(super) fn continue_queue<'n>(
         dispatcher,
         rights: rest.rights,
         counts_errors: matches!(form, ReplyForm::Resp(_)),
-        now,
     };
     rest.transaction.execute(shards, now, &mut replay, sink);
     rest.database = shards.database;
@@ -203,7 +201,6 @@ struct Replayer<'a, 'n> {
     rights: Rights,
     /// Its reply goes straight to a client.
     counts_errors: bool,
-    now: Now,
 }
 
 impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
@@ -251,14 +248,21 @@ impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
         outcome
     }
 
-    fn suspend(
+    fn execute_long(
         &mut self,
-        (spec, argv, chains): (&'static CommandSpec, Argv<'_>, &mut [Option<StagedChain>]),
+        command: (&'static CommandSpec, Argv<'_>, &mut [Option<StagedChain>]),
+        may_suspend: bool,
         shards: &mut HeldShards<'_, 'n>,
         now: Now,
-    ) {
+        reply: &mut dyn ValueSink,
+    ) -> Outcome {
+        if !may_suspend {
+            return shards.execute_at_once(command, now, reply);
+        }
+        let (spec, argv, chains) = command;
         let args = Pending::new(&argv, chains.iter_mut().map(Option::take).collect());
         shards.suspended = Some(Rest::Handler(Fiber::new(spec, args, shards.database, now)));
+        Outcome::Done
     }
 
     /// A script fetches its strings by itself.
@@ -267,9 +271,9 @@ impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
         spec: &CommandSpec,
         args: &[&[u8]],
         shards: &mut HeldShards<'_, '_>,
+        now: Now,
     ) -> bool {
-        spec.scope == Scope::Script
-            || shards.fetch_missing(spec, args, self.now.time) == Fetched::All
+        spec.scope == Scope::Script || shards.fetch_missing(spec, args, now.time) == Fetched::All
     }
 
     fn note_executed(&mut self, spec: &CommandSpec, args: &[&[u8]]) {
