@@ -188,7 +188,6 @@ fn help_is_lines_that_name_every_subcommand() {
         });
         let subcommands = COMMANDS
             .iter()
-            .filter(|spec| spec.deprecated.is_none())
             .filter_map(|spec| spec.name.strip_prefix(name)?.strip_prefix('|'));
         for subcommand in subcommands {
             let wanted = subcommand.to_ascii_uppercase();
@@ -196,4 +195,33 @@ fn help_is_lines_that_name_every_subcommand() {
             assert!(help.items().iter().any(names_it), "{name} {subcommand}");
         }
     }
+}
+
+#[test]
+fn help_has_the_syntax_and_the_summary_of_each_row() {
+    let check = |name: &[u8], lines: &[&str]| {
+        let help = one_reply(RespVersion::Resp2, |reply| reply_help(name, reply));
+        let lines = lines.iter().map(|&line| Reply::Status(line.into()));
+        assert_eq!(help.items(), lines.collect::<Vec<_>>());
+    };
+    check(
+        b"Memory",
+        &[
+            "MEMORY <subcommand> is one of these:",
+            "STATS",
+            "    Tell what takes this node's memory.",
+            "USAGE key [SAMPLES count]",
+            "    Tell how many bytes a key takes.",
+            "HELP",
+            "    List the subcommands.",
+        ],
+    );
+    check(
+        b"debug",
+        &[
+            "DEBUG <subcommand> is one of these:",
+            "(SLEEP timeout|HELP)",
+            "    SLEEP waits this many seconds, to test time-outs; HELP shows the syntax.",
+        ],
+    );
 }

@@ -23,11 +23,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("unlink", -2), Group::Generic, FAST, Repeat::Never, DELETED, |call| count(call, |entry| entry.delete()))
         .syntax("key...")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
-        .docs(
-            "4.0.0",
-            "O(N) where N is the number of keys that will be removed",
-            "Delete a key; the same as DEL",
-        ),
+        .docs("4.0.0", "O(keys)", "Delete a key; the same as DEL"),
     read(("exists", -2), Group::Generic, FAST, COUNTED, |call| count(call, |entry| entry.look_up()))
         .syntax("key...")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])

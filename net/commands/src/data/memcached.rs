@@ -56,7 +56,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .ruled_like("flushdb")
-        .docs("7.4.0", "O(N) where N is the total number of keys", "Remove all keys from the first database, now or after a delay"),
+        .docs("7.4.0", "O(all keys)", "Remove all keys from the first database, now or after a delay"),
 ];
 
 /// What a key has.

@@ -36,12 +36,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .reads_other_keys(has_patterns)
         .only_categories(CATEGORIES)
         .replies_with_data_if(|args| !has_word(&args[2..], "STORE"))
-        .docs("1.0.0", "O(N log N)", "Sort the elements of a list, a set or a sorted set, and return or store them"),
+        .docs("1.0.0", "O(N log N)", "Order a key's elements by their values or by other keys, and return or store them"),
     read(("sort_ro", -2), Group::Generic, SLOW, Keys::Together(&[SOURCE]), |call| execute(call, false))
         .syntax("key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA]")
         .reads_other_keys(has_patterns)
         .only_categories(CATEGORIES)
-        .docs("7.0.0", "O(N log N)", "Sort the elements of a list, a set or a sorted set"),
+        .docs("7.0.0", "O(N log N)", "SORT without STORE"),
 ];
 
 fn has_patterns(args: &[&[u8]]) -> bool {

@@ -29,12 +29,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key expected")
         .values(Span::one(2))
         .ruled_like("getdel")
-        .docs("9.0.0", "O(bytes)", "Delete key if value matches string."),
+        .docs("9.0.0", "O(bytes)", "Delete a key, if it has the given value"),
     write(("delex", -2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "delete"]), del_if)
         .syntax("key [IFEQ expected|IFNE expected|IFDEQ digest|IFDNE digest]")
         .values(Span::one(3))
         .ruled_like("getdel")
-        .docs("8.4.0", "O(N) where N is the length of the value", "Delete a key, if its value or its digest is, or is not, the given one"),
+        .docs("8.4.0", "O(bytes)", "Delete a key, if its value or its digest is, or is not, the given one"),
     read(("digest", 2), Group::String, FAST, Keys::first(&["RO", "access"]), digest)
         .syntax("key")
         .ruled_like("get")

@@ -18,7 +18,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("client|core", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::Core)))
         .ruled_like("client|id")
         .tips(&["nondeterministic_output"])
-        .docs(FULMAR, "O(1)", "Returns the core that serves the connection, and the number of cores"),
+        .docs(FULMAR, "O(1)", "Tell which core serves this connection, and the number of cores"),
     server(("client|setname", 3), Group::Connection, SESSION,
         |args| Ok(Command::Client(ClientCommand::SetName { name: client_name(args[2])? })))
         .syntax("name")

@@ -96,10 +96,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("5.0.0", "O(1)", "List the subcommands"),
     server(("cluster|adopt", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Adopt)))
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Makes the branch of a side without a quorum a cluster of its own"),
+        .docs(FULMAR, "O(1)", "Make the branch of a side without a quorum a cluster of its own"),
     server(("cluster|branch", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Branch)))
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Lets this node join a branch in the next 10 seconds, despite --minority refuse"),
+        .docs(FULMAR, "O(1)", "Let this node join a branch in the next 10 seconds, despite --minority refuse"),
     server(("cluster|digest", -3), Group::Cluster, CLUSTER_OPERATOR.and(Flags::NO_MULTI),
         |args| Ok(Command::Cluster(ClusterCommand::Digest { ranges: &args[2..] })))
         .syntax("range...")
@@ -108,37 +108,37 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output"])
         .docs(
             FULMAR,
-            "O(N) where N is the number of items in the ranges, in slices between other commands",
-            "Returns digests of the copies of ranges that this node has",
+            "O(keys of the ranges), in slices between other commands",
+            "Compute digests of the copies of ranges that this node has",
         ),
     server(("cluster|drain", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Drain)))
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Hands over all that this node has, and stops it"),
+        .docs(FULMAR, "O(1)", "Hand over all that this node has, and stop it"),
     server(("cluster|freeze", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Freeze)))
         .with_all_shards()
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Pauses this node's writes for 3 seconds, so that all nodes can stop at one point"),
+        .docs(FULMAR, "O(1)", "Pause this node's writes for 3 seconds, so that all nodes can stop at one point"),
     server(("cluster|plain", 2), Group::Cluster, ALWAYS_FAST, |_| Ok(Command::Cluster(ClusterCommand::Plain)))
         .ruled_like("cluster|keyslot")
-        .docs(FULMAR, "O(1)", "Lets this connection use any key at this node"),
+        .docs(FULMAR, "O(1)", "Let this connection use any key at this node"),
     server(("cluster|layout", -3), Group::Cluster, CLUSTER_CHANGE, |args| Ok(Command::Cluster(ClusterCommand::Layout(layout(&args[2..])?))))
         .syntax("(SPREAD|WHOLE) [FORCE]")
         .with_all_shards()
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Spreads the keys over all nodes, or gives all of them to one"),
+        .docs(FULMAR, "O(1)", "Spread the keys over all nodes, or give all of them to one"),
     server(("cluster|rebalance", -2), Group::Cluster, CLUSTER_CHANGE,
         |args| Ok(Command::Cluster(ClusterCommand::Rebalance { options: &args[2..] })))
         .syntax("[LIMIT count|CANCEL]")
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Begins, slows down or cancels the moves of ranges"),
+        .docs(FULMAR, "O(1)", "Begin, slow down or cancel the moves of ranges"),
     server(("cluster|status", 2), Group::Cluster, CLUSTER_OPERATOR, |_| Ok(Command::Cluster(ClusterCommand::Status)))
         .with_all_shards()
         .ruled_like("cluster|replicas")
         .tips(&["nondeterministic_output"])
         .docs(
             FULMAR,
-            "O(N) where N is the number of ranges and copies",
-            "Returns the state of the cluster as JSON",
+            "O(ranges + copies)",
+            "Report the state of the cluster as JSON",
         ),
     server(("readonly", 1), Group::Cluster, ALWAYS_FAST, |_| Ok(Command::ReadOnly))
         .only_categories(&[Category::Connection])

@@ -68,19 +68,19 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("pattern [DRYRUN] [PART index count]")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .ruled_like("flushdb")
-        .docs("7.4.0", "O(N) where N is the total number of keys", "Delete the keys of all nodes that match a pattern"),
+        .docs("7.4.0", "O(all keys)", "Delete the keys of all nodes that match a pattern"),
     job(("prefixes", -1), Group::Server, ALWAYS)
         .syntax("[LOCAL]")
         .only_categories(&[Category::Dangerous])
         .ruled_like("info")
         .tips(&["nondeterministic_output"])
-        .docs("7.4.0", "O(N) where N is the number of nodes", "Estimate the memory and the traffic of each pattern of keys"),
+        .docs("7.4.0", "O(nodes)", "Estimate the memory and the traffic of each pattern of keys"),
     job(("overview", -1), Group::Server, ALWAYS)
         .syntax("[LOCAL]")
         .only_categories(&[Category::Dangerous])
         .ruled_like("info")
         .tips(&["nondeterministic_output"])
-        .docs("7.4.0", "O(N) where N is the number of nodes", "Return all that the live page shows, as JSON"),
+        .docs("7.4.0", "O(nodes)", "Return all that the live page shows, as JSON"),
     container("hotkeys", Group::Server)
         .ruled_like("latency")
         .docs("8.6.0", "That of the subcommand", "A container for commands on hot keys"),
@@ -88,7 +88,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .with_all_shards()
         .ruled_like("latency|latest")
         .tips(&["nondeterministic_output"])
-        .docs("8.6.0", "O(hot keys)", "Returns the keys of this node that are hot now, with their rates"),
+        .docs("8.6.0", "O(hot keys)", "List the keys of this node that are hot now, with their rates"),
     server(("hotkeys|help", 2), Group::Server, ALWAYS, help)
         .ruled_like("latency|help")
         .docs("8.6.0", "O(1)", "List the subcommands"),
@@ -147,7 +147,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("1.0.0", "O(1)", "Report this node's state and counters"),
     server(("debug", -2), Group::Server, OPERATOR, |args| debug(&args[1..]))
         .syntax("(SLEEP timeout|HELP)")
-        .docs("1.0.0", "O(1)", "Sleep, for testing time-outs"),
+        .docs("1.0.0", "O(1)", "SLEEP waits this many seconds, to test time-outs; HELP shows the syntax"),
     server(("time", 1), Group::Server, ALWAYS_FAST, |_| Ok(Command::Time))
         .tips(&["nondeterministic_output"])
         .docs("2.6.0", "O(1)", "Tell the Unix time in seconds and microseconds"),
@@ -159,9 +159,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.8.12", "O(1)", "Tell whether this is a primary, a replica or a Sentinel"),
     server(("shutdown", -1), Group::Server, OPERATOR.and(Flags::NO_MULTI).and(Flags::ALLOW_BUSY), shutdown)
         .syntax("[NOSAVE|SAVE] [NOW] [FORCE]")
-        .docs("1.0.0", "O(N) where N is the number of keys that are handed over", "Stop the server"),
+        .docs("1.0.0", "O(keys that are handed over)", "Stop the server"),
     server(("save", 1), Group::Server, SAVES.and(Flags::NO_MULTI), |_| Ok(Command::Save))
-        .docs("1.0.0", "O(N) where N is the number of keys", "Write a snapshot, and wait until it is on disk"),
+        .docs("1.0.0", "O(all keys)", "Write a snapshot, and wait until it is on disk"),
     server(("bgsave", -1), Group::Server, SAVES, background_save)
         .syntax("[SCHEDULE]")
         .docs("1.0.0", "O(1)", "Begin to write a snapshot"),

@@ -23,26 +23,26 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.8.4", "O(1)", "Describe that node"),
     server(("sentinel|masters", 2), Group::Cluster, ALWAYS, |_| Ok(Command::Sentinel(SentinelCommand::Master, None)))
         .ruled_like(RULE)
-        .docs("2.8.4", "O(N) where N is the number of names", "Describe that node under each name"),
+        .docs("2.8.4", "O(names)", "Describe that node under each name"),
     server(("sentinel|replicas", 3), Group::Cluster, ALWAYS, |args| Ok(Command::Sentinel(SentinelCommand::Replicas, Some(args[2]))))
         .syntax("name")
         .ruled_like(RULE)
-        .docs("5.0.0", "O(N) where N is the number of nodes", "Describe the other nodes' ports for reads"),
+        .docs("5.0.0", "O(nodes)", "Describe the other nodes' ports for reads"),
     server(("sentinel|slaves", 3), Group::Cluster, ALWAYS, |args| Ok(Command::Sentinel(SentinelCommand::Replicas, Some(args[2]))))
         .syntax("name")
         .ruled_like(RULE)
-        .docs("2.8.0", "O(N) where N is the number of nodes", "The older name of SENTINEL REPLICAS"),
+        .docs("2.8.0", "O(nodes)", "The older name of SENTINEL REPLICAS"),
     server(("sentinel|sentinels", 3), Group::Cluster, ALWAYS, |args| Ok(Command::Sentinel(SentinelCommand::Sentinels, Some(args[2]))))
         .syntax("name")
         .ruled_like(RULE)
-        .docs("2.8.4", "O(N) where N is the number of nodes", "Describe the other nodes that answer these commands"),
+        .docs("2.8.4", "O(nodes)", "Describe the other nodes that answer these commands"),
     server(("sentinel|ckquorum", 3), Group::Cluster, ALWAYS, |args| Ok(Command::Sentinel(SentinelCommand::CheckQuorum, Some(args[2]))))
         .syntax("name")
         .ruled_like(RULE)
-        .docs("2.8.4", "O(N) where N is the number of nodes", "Tell whether enough nodes are alive for a failover"),
+        .docs("2.8.4", "O(nodes)", "Tell whether enough nodes are alive for a failover"),
     server(("sentinel|myid", 2), Group::Cluster, ALWAYS, |_| Ok(Command::Sentinel(SentinelCommand::OwnId, None)))
         .ruled_like(RULE)
-        .docs("6.2.0", "O(N) where N is the number of nodes", "Get the id of this node"),
+        .docs("6.2.0", "O(nodes)", "Get the id of this node"),
     server(("sentinel|help", 2), Group::Cluster, ALWAYS, help)
         .ruled_like(RULE)
         .docs("6.2.0", "O(1)", "List the subcommands"),

@@ -8,9 +8,6 @@ use super::keys::{Begin, Find};
 use super::{COMMANDS, CommandSpec, KeySpec, Span, find_any, lookup};
 use crate::server::{CommandCommand, CommandFilter};
 
-/// The lines about the subcommands of each container, whose name is the first line.
-const HELP_TEXTS: &str = include_str!("help.txt");
-
 /// Answers COMMAND and its subcommands.
 pub fn reply_command(command: &CommandCommand<'_>, reply: &mut dyn ReplySink) {
     match *command {
@@ -34,18 +31,21 @@ pub fn reply_command(command: &CommandCommand<'_>, reply: &mut dyn ReplySink) {
     }
 }
 
-/// Answers the subcommand HELP of a container.
-pub fn reply_help(container: &[u8], reply: &mut dyn ReplySink) {
-    let name = String::from_utf8_lossy(container).to_ascii_uppercase();
-    let mut texts = HELP_TEXTS.split("\n\n");
-    let text = texts.find_map(|text| text.strip_prefix(&*name)?.strip_prefix('\n'));
-    let lines = text.unwrap_or_default().lines();
-    reply.array(lines.clone().count() + 3);
-    reply.status(&format!(
-        "{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
-    ));
-    for line in lines.chain(["HELP", "    Prints this help."]) {
-        reply.status(line);
+/// Answers a command's HELP with the syntax and the summary of each subcommand.
+pub fn reply_help(command: &[u8], reply: &mut dyn ReplySink) {
+    let command = find_any(command).expect("only a command of the table has HELP");
+    // DEBUG has one row for all its subcommands.
+    let rows = match command.subcommands() {
+        [] => std::slice::from_ref(command),
+        subcommands => subcommands,
+    };
+    reply.array(1 + 2 * rows.len());
+    let title = command.name.to_ascii_uppercase();
+    reply.status(&format!("{title} <subcommand> is one of these:"));
+    for row in rows {
+        let (_, name) = row.name.split_once('|').unwrap_or_default();
+        reply.status(format!("{} {}", name.to_ascii_uppercase(), row.syntax).trim());
+        reply.status(&format!("    {}.", row.summary));
     }
 }
 

@@ -647,10 +647,7 @@ fn a_client_shows_that_it_knows_of_the_cluster() {
     assert_eq!(rig.ask(client, "ASKING"), "+OK\r\n");
     assert_eq!(rig.ask(client, "WAIT 1 0"), ":0\r\n");
 
-    assert!(
-        rig.ask(client, "CLUSTER HELP")
-            .contains("+KEYSLOT <key>\r\n")
-    );
+    assert!(rig.ask(client, "CLUSTER HELP").contains("+KEYSLOT key\r\n"));
 }
 
 #[test]
