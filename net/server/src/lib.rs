@@ -35,3 +35,9 @@ pub use io::unix_socket::UnixSocketError;
 pub use start::prepare::ClusterStartError;
 pub use start::{Losses, Server, Shutdown, StartError, Summary, base_bytes_max};
 pub use system::System;
+
+// Cargo unifies features, so any crate of a build could turn them on for all.
+const _: () = assert!(
+    !fulmar_cluster::Bug::ARE_COMPILED_IN,
+    "a server must not have planted bugs"
+);

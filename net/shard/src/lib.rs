@@ -34,7 +34,6 @@ mod receipts;
 mod replica;
 mod replication_stats;
 mod reservations;
-mod sabotage;
 mod shard;
 mod shard_mask;
 mod shard_set;
@@ -53,6 +52,7 @@ pub use databases::Databases;
 pub use delayed_flush::DelayedFlush;
 pub use digests::{Digests, parse_ranges};
 pub use flash::{Fetched, Flash, Reader, Stubs};
+pub use fulmar_cluster::Bug;
 pub use fulmar_cluster::ShardIndex;
 pub use fulmar_engine::{
     Attributes, Collection, CollectionType, Database, Direction, Element, Expiry, FieldDeadline,
@@ -77,7 +77,6 @@ pub use random::Random;
 pub use replica::{Labels, ShardStore, WHOLE_DATABASES_COUNT};
 pub use replication_stats::{FollowerLag, ReplicationStats};
 pub use reservations::Reservations;
-pub use sabotage::Bug;
 pub use shard::{Access, Content, Shard, StagedChain};
 pub use shard_mask::{SHARDS_COUNT_MAX, ShardMask};
 pub use shard_set::{Outcome, Pace, Placement, RangeOf, ShardSet, Single, Steps};

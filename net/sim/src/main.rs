@@ -63,6 +63,10 @@ fn main() -> ExitCode {
         );
         return ExitCode::from(2);
     }
+    if (arguments.bug.is_some() || arguments.find_bugs) && !Bug::ARE_COMPILED_IN {
+        eprintln!("this build has no planted bugs; run it with `cargo sim-bugs`");
+        return ExitCode::from(2);
+    }
     let first = arguments.seed.unwrap_or_else(|| fastrand::u64(..1 << 48));
     if arguments.find_bugs {
         let missed_count = BUGS

@@ -45,6 +45,7 @@ fn the_same_seed_gives_the_same_trace_and_another_does_not() {
 }
 
 #[test]
+#[ignore = "needs planted bugs: .ci/long bugs"]
 fn a_bug_is_found_and_its_plan_shrinks() {
     let with_bug = |seed| {
         let mut plan = Plan::new(seed);

@@ -40,19 +40,6 @@ pub struct Config {
     pub place: PlaceFn,
     /// How much one step may change.
     pub limits: Limits,
-    /// What is broken on purpose.
-    #[cfg(feature = "sabotage")]
-    pub sabotage: Sabotage,
-}
-
-/// Parts of the protocol that a test switches off, to show that a checker notices.
-#[cfg(feature = "sabotage")]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sabotage {
-    /// Quorums have this many members less than they should.
-    pub quorum_less: usize,
-    /// A restarted process takes itself for the one before.
-    pub ignores_incarnations: bool,
 }
 
 impl Config {
@@ -72,21 +59,7 @@ impl Config {
             format_level: FormatLevel::NEWEST,
             place: next_table,
             limits: Limits::default(),
-            #[cfg(feature = "sabotage")]
-            sabotage: Sabotage::default(),
         }
-    }
-
-    /// Whether a process of a later start counts as another one.
-    #[cfg_attr(
-        not(feature = "sabotage"),
-        expect(clippy::unused_self, reason = "sabotage is a field")
-    )]
-    pub(super) fn checks_incarnations(&self) -> bool {
-        #[cfg(feature = "sabotage")]
-        return !self.sabotage.ignores_incarnations;
-        #[cfg(not(feature = "sabotage"))]
-        true
     }
 }
 

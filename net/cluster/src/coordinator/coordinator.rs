@@ -17,7 +17,7 @@ use super::timing::{GATHERED_MS, PAUSE_MS, QUORUM_LOST_MS, SILENT_MS};
 use super::{Config, Counters, Event, Minority, Saved, SealedPosition, Serving, Start};
 use crate::decision::{Ballot, Proposer, Vote};
 use crate::message::{Envelope, Message};
-use crate::{ClusterId, Epoch, Incarnation, NodeId, Range, Time, Topology};
+use crate::{Bug, ClusterId, Epoch, Incarnation, NodeId, Range, Time, Topology};
 
 /// See the module's documentation for who calls what.
 #[derive(Debug)]
@@ -323,7 +323,6 @@ impl Coordinator {
     }
 
     /// Whether this node lives in a branch.
-    #[cfg(feature = "sabotage")]
     pub fn is_provisional(&self) -> bool {
         self.branch.is_some()
     }
@@ -355,7 +354,6 @@ impl Coordinator {
     }
 
     /// How much longer than usual this node now waits for a silent member, for the simulator's checkers.
-    #[cfg(feature = "sabotage")]
     pub fn extra_timeout_ms(&self) -> u64 {
         self.liveness.extra_timeout.ms(self.now)
     }
@@ -366,7 +364,6 @@ impl Coordinator {
     }
 
     /// The attempt that this node is making.
-    #[cfg(feature = "sabotage")]
     pub fn proposer(&self) -> Option<&Proposer> {
         self.proposer.as_ref()
     }
@@ -375,7 +372,7 @@ impl Coordinator {
     pub(super) fn is_current(&self) -> bool {
         let named = self.decided.as_ref().and_then(|t| t.member(self.me));
         let is_mine =
-            |incarnation| incarnation == self.incarnation() || !self.config.checks_incarnations();
+            |incarnation| incarnation == self.incarnation() || Bug::IgnoresIncarnations.is_on();
         named.is_some_and(|member| is_mine(member.incarnation))
     }
 

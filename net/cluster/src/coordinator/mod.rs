@@ -49,8 +49,6 @@ mod restart;
 mod tests;
 pub mod timing;
 
-#[cfg(feature = "sabotage")]
-pub use config::Sabotage;
 pub use config::{Config, Minority, PlaceFn, Saved, Start};
 pub use coordinator::Coordinator;
 pub use event::{Counters, Event, SealedPosition, Serving};

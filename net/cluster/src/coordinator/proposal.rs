@@ -397,8 +397,6 @@ impl Coordinator {
             accused: accused.clone(),
         };
         let attempt = Proposer::new(Arc::clone(topology), ballot, accused, self.now);
-        #[cfg(feature = "sabotage")]
-        let attempt = attempt.with_smaller_quorum(self.config.sabotage.quorum_less);
         self.proposer = Some(attempt);
         if self.requests.is_leaving() {
             // If all are leaving, those whom this removes should know that the whole cluster stops.

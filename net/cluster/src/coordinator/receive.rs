@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Coordinator;
 use crate::message::{Envelope, Message};
-use crate::{Epoch, NodeId, Topology};
+use crate::{Bug, Epoch, NodeId, Topology};
 
 impl Coordinator {
     pub(super) fn receive(&mut self, mut envelope: Envelope) {
@@ -21,7 +21,7 @@ impl Coordinator {
         }
         let (from, incarnation) = (envelope.from, envelope.from_incarnation);
         let is_newest = from == self.me || self.liveness.admits(from, incarnation, self.now);
-        if !is_newest && self.config.checks_incarnations() {
+        if !is_newest && !Bug::IgnoresIncarnations.is_on() {
             return;
         }
         let meant = envelope.to_incarnation;

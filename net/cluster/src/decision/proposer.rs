@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Ballot;
 use crate::message::{Accused, Position};
-use crate::{NodeId, Time, Topology};
+use crate::{Bug, NodeId, Time, Topology};
 
 /// How long a prepared proposer waits for holders of orphaned ranges that haven't promised yet.
 pub const HOLDERS_WAIT_MS: u64 = 200;
@@ -25,7 +25,6 @@ pub struct Proposer {
     inherited: Option<(Ballot, Arc<Topology>)>,
     value: Option<Arc<Topology>>,
     accepted: BTreeSet<NodeId>,
-    quorum_less: usize,
 }
 
 impl Proposer {
@@ -41,16 +40,7 @@ impl Proposer {
             inherited: None,
             value: None,
             accepted: BTreeSet::new(),
-            quorum_less: 0,
         }
-    }
-
-    /// Makes quorums too small, which breaks Paxos, to test the checkers.
-    #[cfg(feature = "sabotage")]
-    #[must_use]
-    pub fn with_smaller_quorum(mut self, by: usize) -> Self {
-        self.quorum_less = by;
-        self
     }
 
     /// The topology whose members decide.
@@ -84,7 +74,6 @@ impl Proposer {
     }
 
     /// The members that promised.
-    #[cfg(feature = "sabotage")]
     pub fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.promises.keys().copied()
     }
@@ -177,9 +166,9 @@ impl Proposer {
     }
 
     fn is_quorum(&self, nodes: impl Fn(NodeId) -> bool) -> bool {
-        if self.quorum_less > 0 {
+        if Bug::SmallQuorum.is_on() {
             let count = self.base.members().iter().filter(|member| nodes(member.id));
-            return (count.count() + self.quorum_less) * 2 > self.base.members().len();
+            return (count.count() + 1) * 2 > self.base.members().len();
         }
         self.base.is_quorum(nodes)
     }

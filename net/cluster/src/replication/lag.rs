@@ -170,7 +170,6 @@ impl Replication {
     }
 
     /// The followers that have a whole copy: learners among them can become replicas.
-    #[cfg(feature = "sabotage")]
     pub fn complete_copies(&self) -> impl Iterator<Item = (Range, NodeId)> + '_ {
         self.senders.iter().flat_map(|sender| {
             let complete = sender.followed().iter().filter(|one| one.is_complete);

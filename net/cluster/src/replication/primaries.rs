@@ -3,7 +3,7 @@
 use super::copy::RangeCopy;
 use super::source::{ApplyContext, Source};
 use super::{Address, ControlSink, Entry, Header, RemoteCore, Replication, Store, Verdict};
-use crate::{FormatLevel, NodeId, RangeSet, Time};
+use crate::{Bug, FormatLevel, NodeId, RangeSet, Time};
 
 impl Replication {
     /// The cores of primaries that this core follows. They open the connections.
@@ -28,7 +28,7 @@ impl Replication {
         if header.epoch > self.epoch {
             return Verdict::Ahead;
         }
-        if self.ignores_terms && !self.sources.iter().any(|one| one.from == header.from) {
+        if Bug::IgnoresTerms.is_on() && !self.sources.iter().any(|one| one.from == header.from) {
             self.sources.push(Source::new(header.from));
         }
         let position = self.sources.iter().position(|one| one.from == header.from);
@@ -71,11 +71,10 @@ impl Replication {
             touches: &mut self.touches,
             store,
             now,
-            ignores_terms: self.ignores_terms,
             may_ask: self.format_level >= FormatLevel::EFFECTS,
         };
         self.sources[position].apply(entry, &mut context);
-        if cfg!(debug_assertions) && !self.ignores_terms {
+        if cfg!(debug_assertions) && !Bug::IgnoresTerms.is_on() {
             let copy = self.copies.get(entry.range);
             copy.into_iter().for_each(RangeCopy::check_integrity);
         }
@@ -123,11 +122,5 @@ impl Replication {
         for source in &mut self.sources {
             source.queue_answers(&ranges);
         }
-    }
-
-    /// Accepts entries of any primary and term, to test that checkers notice.
-    #[cfg(feature = "sabotage")]
-    pub fn ignore_terms(&mut self) {
-        self.ignores_terms = true;
     }
 }

@@ -9,10 +9,9 @@ use super::touches::Touches;
 use super::{
     Address, CopyPosition, Effect, Limits, Log, LogEntry, LogKind, RemoteCore, Stamp, Store,
 };
-use crate::Topology;
 use crate::{
-    Epoch, FormatLevel, HomeTable, Incarnation, NodeId, Range, RangeSet, Seq, ShardIndex, Term,
-    Time,
+    Bug, Epoch, FormatLevel, HomeTable, Incarnation, NodeId, Range, RangeSet, Seq, ShardIndex,
+    Term, Time, Topology,
 };
 
 /// A write, as its range's primary numbered it.
@@ -61,7 +60,6 @@ pub struct Replication {
     pub(super) primary_terms_count: u64,
     pub(super) keys: KeySet,
     pub(super) counts: Counts,
-    pub(super) ignores_terms: bool,
     /// The source whose batch is being applied, and the sender whose messages are being taken.
     pub(super) applying: Option<usize>,
     pub(super) hearing: Option<usize>,
@@ -101,7 +99,6 @@ impl Replication {
             primary_terms_count: 0,
             keys: KeySet::new(),
             counts: Counts::default(),
-            ignores_terms: false,
             applying: None,
             hearing: None,
             heard_epoch: Epoch(0),
@@ -296,7 +293,7 @@ impl Replication {
     /// # Panics
     /// If one does not hold.
     pub fn check_integrity(&self) {
-        if !self.ignores_terms {
+        if !Bug::IgnoresTerms.is_on() {
             self.copies.check_integrity();
         }
     }

@@ -15,7 +15,7 @@ use fulmar_cluster::replication::{
     Replication, Store, Verdict, Write, decode_control, decode_entry,
 };
 use fulmar_cluster::{
-    Epoch, HomeTable, Incarnation, NodeId, RANGES_COUNT, Range, Seq, ShardIndex, Term, Time,
+    Bug, Epoch, HomeTable, Incarnation, NodeId, RANGES_COUNT, Range, Seq, ShardIndex, Term, Time,
     Topology,
 };
 
@@ -56,8 +56,6 @@ fn stand_in(range: Range) -> Range {
 /// Safeguards of the data plane to disable.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct InjectedBugs {
-    /// Followers accept entries from any primary and term.
-    pub(crate) ignores_terms: bool,
     /// Followers store the items of batches whose session is over.
     pub(crate) applies_late_batches: bool,
     /// Positions are reported without sealing the streams.
@@ -165,17 +163,11 @@ pub(crate) struct Data {
     hand_overs: Option<(Ballot, Vec<HandOver>)>,
     is_held: BTreeSet<Range>,
     bugs: InjectedBugs,
-    ignores_incarnations: bool,
     pub(crate) data_events: Vec<DataEvent>,
 }
 
 impl Data {
-    pub(crate) fn new(
-        me: NodeId,
-        incarnation: Incarnation,
-        bugs: InjectedBugs,
-        ignores_incarnations: bool,
-    ) -> Self {
+    pub(crate) fn new(me: NodeId, incarnation: Incarnation, bugs: InjectedBugs) -> Self {
         Self {
             me,
             incarnation,
@@ -183,7 +175,7 @@ impl Data {
             decided: None,
             learned: Vec::new(),
             taken_for: incarnation,
-            cores: cores(me, incarnation, bugs),
+            cores: cores(me, incarnation),
             streams: BTreeMap::new(),
             streams_count: 0,
             waiting: BTreeMap::new(),
@@ -191,7 +183,6 @@ impl Data {
             hand_overs: None,
             is_held: BTreeSet::new(),
             bugs,
-            ignores_incarnations,
             data_events: Vec::new(),
         }
     }
@@ -226,7 +217,7 @@ impl Data {
 
     fn is_named(&self, topology: &Topology) -> bool {
         topology.member(self.me).is_some_and(|member| {
-            member.incarnation == self.incarnation || self.ignores_incarnations
+            member.incarnation == self.incarnation || Bug::IgnoresIncarnations.is_on()
         })
     }
 
@@ -241,12 +232,12 @@ impl Data {
         self.learned = learned.map(|(range, _)| range).collect();
         self.hand_overs = None;
         self.is_held.clear();
-        if self.ignores_incarnations
+        if Bug::IgnoresIncarnations.is_on()
             && let Some(member) = topology.member(self.me)
             && self.taken_for != member.incarnation
         {
             self.taken_for = member.incarnation;
-            self.cores = cores(self.me, member.incarnation, self.bugs);
+            self.cores = cores(self.me, member.incarnation);
         }
         self.note_given(&topology, before.as_deref());
         for core in &mut self.cores {
@@ -633,14 +624,11 @@ impl Data {
     }
 }
 
-fn cores(me: NodeId, incarnation: Incarnation, bugs: InjectedBugs) -> Vec<Core> {
+fn cores(me: NodeId, incarnation: Incarnation) -> Vec<Core> {
     let homes = HomeTable::even(CORES);
     let core = |index| {
         let index = ShardIndex(index);
-        let mut replication = Replication::new(me, incarnation, index, &homes, LIMITS);
-        if bugs.ignores_terms {
-            replication.ignore_terms();
-        }
+        let replication = Replication::new(me, incarnation, index, &homes, LIMITS);
         let items = Items::default();
         Core { replication, items }
     };

@@ -20,7 +20,7 @@ use std::num::NonZero;
 use std::thread;
 use std::time::Instant;
 
-use fulmar_cluster::coordinator::Sabotage;
+use fulmar_cluster::Bug;
 
 use data::InjectedBugs;
 use world::{Options, Report, run};
@@ -165,29 +165,17 @@ fn notices(first: u64, options: Options, words: &str) {
 }
 
 #[test]
+#[ignore = "needs planted bugs: .ci/long bugs"]
 fn quorums_that_are_too_small_are_noticed() {
-    let sabotage = Sabotage {
-        quorum_less: 1,
-        ..Sabotage::default()
-    };
-    let options = Options {
-        sabotage,
-        ..Options::default()
-    };
-    notices(0, options, "has two topologies");
+    Bug::put_back(Some(Bug::SmallQuorum));
+    notices(0, Options::default(), "has two topologies");
 }
 
 #[test]
+#[ignore = "needs planted bugs: .ci/long bugs"]
 fn processes_that_ignore_their_incarnation_are_noticed() {
-    let sabotage = Sabotage {
-        ignores_incarnations: true,
-        ..Sabotage::default()
-    };
-    let options = Options {
-        sabotage,
-        ..Options::default()
-    };
-    notices(0, options, "acts");
+    Bug::put_back(Some(Bug::IgnoresIncarnations));
+    notices(0, Options::default(), "acts");
 }
 
 #[test]
@@ -205,17 +193,11 @@ fn promises_without_seals_are_noticed() {
 }
 
 #[test]
+#[ignore = "needs planted bugs: .ci/long bugs"]
 fn followers_that_ignore_terms_are_noticed() {
-    let bugs = InjectedBugs {
-        ignores_terms: true,
-        ..InjectedBugs::default()
-    };
-    let options = Options {
-        bugs,
-        ..Options::default()
-    };
+    Bug::put_back(Some(Bug::IgnoresTerms));
     // Few schedules expose this bug; one comes soon after this seed.
-    notices(1_500, options, "copies differ");
+    notices(1_500, Options::default(), "copies differ");
 }
 
 #[test]

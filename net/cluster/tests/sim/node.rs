@@ -1,7 +1,7 @@
 //! A machine: its clock, its disk, and the process on it, if one runs.
 
 use fulmar_cluster::coordinator::{
-    Config, Coordinator, Event, Minority, Sabotage, Saved, SealedPosition, Start,
+    Config, Coordinator, Event, Minority, Saved, SealedPosition, Start,
 };
 use fulmar_cluster::decision::Ballot;
 use fulmar_cluster::{ClusterId, Incarnation, Member, NodeId, Range, Time, Zone};
@@ -31,7 +31,6 @@ pub(crate) struct Rules {
     pub(crate) replicas_wanted: u8,
     pub(crate) slots: u16,
     pub(crate) bugs: InjectedBugs,
-    pub(crate) sabotage: Sabotage,
     pub(crate) has_real_placement: bool,
     pub(crate) relays: bool,
 }
@@ -132,10 +131,8 @@ impl Node {
         if rules.relays {
             config.direct_members_max = 0;
         }
-        config.sabotage = rules.sabotage;
-        let ignores = rules.sabotage.ignores_incarnations;
         self.process = Some(Process {
-            data: Data::new(self.id, self.incarnation, rules.bugs, ignores),
+            data: Data::new(self.id, self.incarnation, rules.bugs),
             coordinator: Coordinator::new(config, self.local(world_ms)),
         });
     }

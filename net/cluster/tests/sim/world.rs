@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use fulmar_cluster::coordinator::{Coordinator, Event, Minority, Sabotage, Saved, Serving, Start};
+use fulmar_cluster::coordinator::{Coordinator, Event, Minority, Saved, Serving, Start};
 use fulmar_cluster::{ClusterId, Incarnation, NodeId, Range, Time, Topology};
 
 use crate::checkers::acknowledged::{Acknowledged, Build};
@@ -37,7 +37,6 @@ const SETTLED_MS: u64 = faults::LAST_MS + 60_000;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Options {
     pub(crate) bugs: InjectedBugs,
-    pub(crate) sabotage: Sabotage,
     pub(crate) has_real_placement: bool,
     /// Relays heartbeats even in a small cluster.
     pub(crate) relays: bool,
@@ -165,7 +164,6 @@ impl World {
             },
             slots,
             bugs: options.bugs,
-            sabotage: options.sabotage,
             has_real_placement: options.has_real_placement,
             relays: options.relays,
         };

@@ -15,7 +15,7 @@ pub(crate) use self::faults::{Fault, FaultKind};
 pub use self::shrink::shrink;
 use crate::clients::Workload;
 
-/// All bugs that can be put back. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
+/// The bugs that this simulator must find. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
 pub const BUGS: [(Bug, &str); 29] = [
     (Bug::WritesIntoOpenCut, "Transfers"),
     (Bug::WaitsForQuorumForEver, ""),

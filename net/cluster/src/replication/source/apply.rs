@@ -9,7 +9,7 @@ use crate::replication::copy::RangeCopy;
 use crate::replication::limits::{DROP_ITEMS_PER_STEP, EFFECT_BYTES_MAX, FLUSH_ITEMS_PER_BATCH};
 use crate::replication::touches::Touches;
 use crate::replication::{Effect, Entry, EntryKind, Log, LogEntry, LogKind, Stamp, Store, Tail};
-use crate::{Range, Seq, Time};
+use crate::{Bug, Range, Seq, Time};
 
 /// The data that entries are applied to.
 pub(in crate::replication) struct ApplyContext<'a> {
@@ -18,7 +18,6 @@ pub(in crate::replication) struct ApplyContext<'a> {
     pub(in crate::replication) touches: &'a mut Touches,
     pub(in crate::replication) store: &'a mut dyn Store,
     pub(in crate::replication) now: Time,
-    pub(in crate::replication) ignores_terms: bool,
     /// Whether primaries understand requests for missing values.
     pub(in crate::replication) may_ask: bool,
 }
@@ -74,9 +73,9 @@ impl Source {
             }
             _ => {}
         }
-        let (from, ignores_terms) = (self.from, context.ignores_terms);
+        let from = self.from;
         let is_current = |one: &&mut RangeCopy| {
-            ignores_terms || (one.source() == Some(from) && one.term == entry.term)
+            Bug::IgnoresTerms.is_on() || (one.source() == Some(from) && one.term == entry.term)
         };
         let copy = context.copies.get_mut(entry.range);
         let Some(copy) = copy.filter(is_current) else {

@@ -1,8 +1,14 @@
-//! Bugs that were mended, and that the simulator puts back to show that it finds them.
+//! Bugs that the simulators plant, to show that their checkers find them. They exist only with the feature `sabotage`.
 
-/// A bug that releases or their predecessors had.
+/// A planted bug. Most are ones that releases or their predecessors had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
+    /// A quorum has one member too few, which breaks Paxos.
+    SmallQuorum,
+    /// A restarted process takes itself for the one before.
+    IgnoresIncarnations,
+    /// Followers accept entries of any primary and term.
+    IgnoresTerms,
     /// A node without a quorum leaves commands unanswered.
     WaitsForQuorumForEver,
     /// The waits of a pipeline's commands add up.
@@ -63,24 +69,29 @@ pub enum Bug {
     IgnoresMinimums,
 }
 
-#[cfg(feature = "sabotage")]
 thread_local! {
-static PUT_BACK: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+    static PUT_BACK: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
 impl Bug {
+    /// Whether this build has the bugs.
+    pub const ARE_COMPILED_IN: bool = cfg!(feature = "sabotage");
+
     /// Sets the bug that this thread's nodes have from now on.
-    #[cfg(feature = "sabotage")]
+    ///
+    /// # Panics
+    /// If this build has no bugs.
     pub fn put_back(bug: Option<Self>) {
+        assert!(
+            Self::ARE_COMPILED_IN || bug.is_none(),
+            "planted bugs need the feature `sabotage`"
+        );
         PUT_BACK.set(bug);
     }
 
-    /// Whether it was put back. Without the feature `sabotage` none is, and asking costs nothing.
+    /// Whether it was put back. Without the feature `sabotage` this is a constant.
     #[inline]
     pub fn is_on(self) -> bool {
-        #[cfg(feature = "sabotage")]
-        return PUT_BACK.get() == Some(self);
-        #[cfg(not(feature = "sabotage"))]
-        false
+        Self::ARE_COMPILED_IN && PUT_BACK.get() == Some(self)
     }
 }
