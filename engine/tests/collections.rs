@@ -382,7 +382,7 @@ impl World {
 ///
 /// # Panics
 /// If the cache and the model differ.
-pub fn run(data: &[u8]) -> u64 {
+pub(crate) fn run(data: &[u8]) -> u64 {
     let mut input = Input(data);
     let limit = [900 << 10, 2 << 20, 8 << 20][input.below(3)];
     let mut config = Config::new(limit, HASHER);

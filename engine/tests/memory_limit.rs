@@ -1,7 +1,9 @@
 //! The limit applies to the process: resident memory stays below it for any mix of sizes, ages and keys.
 //!
-//! The only test of this binary, since it reads its own process's memory. The long form runs with
-//! `cargo test --release -p fulmar-engine --test memory_limit -- --ignored --nocapture`.
+//! The long form is `.ci/long churn`.
+
+use std::process::Command;
+use std::{env, thread};
 
 use fulmar_engine::{Cache, Config, Eviction, Expiry, Key, KeyHasher, Populate, Time};
 
@@ -138,20 +140,36 @@ fn churn(calls_count: u64, eviction: Eviction) {
     println!("{:?}", cache.stats());
 }
 
+/// Runs the calling test again in a process of its own, since other tests' memory would count too.
+fn churn_alone(calls_count: u64) {
+    const IS_ALONE: &str = "FULMAR_TEST_IS_ALONE";
+    if env::var_os(IS_ALONE).is_some() {
+        churn(calls_count, Eviction::Lru);
+        churn(calls_count, Eviction::S3Fifo);
+        return;
+    }
+    let output = Command::new(env::current_exe().expect("this program"))
+        .arg(thread::current().name().expect("the test's name"))
+        .args(["--exact", "--include-ignored", "--show-output"])
+        .env(IS_ALONE, "1")
+        .output()
+        .expect("this program starts");
+    let report = String::from_utf8_lossy(&output.stdout);
+    println!("{report}");
+    assert!(report.contains("ok. 1 passed"), "{}", output.status);
+}
+
 #[test]
 fn resident_memory_stays_below_the_limit() {
-    let calls_count = if cfg!(debug_assertions) {
+    churn_alone(if cfg!(debug_assertions) {
         400_000
     } else {
         600_000
-    };
-    churn(calls_count, Eviction::Lru);
-    churn(calls_count, Eviction::S3Fifo);
+    });
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn resident_memory_stays_below_the_limit_through_a_hundred_million_calls() {
-    churn(100_000_000, Eviction::Lru);
-    churn(100_000_000, Eviction::S3Fifo);
+    churn_alone(100_000_000);
 }

@@ -14,8 +14,8 @@ use fulmar_protocol::node::{Decoded, Decoder, Frame};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
+use super::relay::{Direction, Gate, relay};
 use crate::nodes::{cluster_port, free_port};
-use crate::relay::{Direction, Gate, relay};
 
 /// The address that nodes announce to each other and to clients.
 pub(crate) const HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);

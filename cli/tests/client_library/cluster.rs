@@ -7,9 +7,9 @@ use std::sync::MutexGuard;
 use tempfile::{TempDir, tempdir};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::between::Between;
+use super::between::Between;
+use super::proxy::Proxy;
 use crate::nodes::{Node, alone, free_port};
-use crate::proxy::Proxy;
 
 /// A fully replicated cluster. Fields are dropped in order: the nodes before their directory.
 pub(crate) struct Cluster {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use fulmar_client::blocking::Client;
 use fulmar_client::{Call, ErrorKind, Hash, List, Set, SortedSet};
 
-use crate::cluster::Cluster;
+use super::cluster::Cluster;
 
 #[test]
 fn a_cluster_serves_the_typed_calls() {

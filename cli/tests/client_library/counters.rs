@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use fulmar_client::{BatchOptions, Client, Options};
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, is_long, runtime};
+use super::cluster::{Cluster, is_long, runtime};
 
 const RATE: u64 = 10_000;
 

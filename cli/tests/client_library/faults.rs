@@ -12,11 +12,11 @@ use fulmar_client::{Client, Options, blocking};
 use rustix::process::Signal;
 use tokio::task::JoinSet;
 
-use crate::between::{Between, HOST};
-use crate::cluster::{Cluster, is_long, number, runtime};
+use super::between::{Between, HOST};
+use super::cluster::{Cluster, is_long, number, runtime};
+use super::proxy::{Path, Proxy};
+use super::workers::{ANY_LOST, Summary, Worker, count_stuck, key};
 use crate::nodes::Node;
-use crate::proxy::{Path, Proxy};
-use crate::workers::{ANY_LOST, Summary, Worker, count_stuck, key};
 
 const WORKERS: usize = 1_000;
 const TIMEOUT: Duration = Duration::from_secs(3);

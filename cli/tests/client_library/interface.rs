@@ -10,7 +10,7 @@ use fulmar_client::{
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, runtime};
+use super::cluster::{Cluster, runtime};
 use crate::nodes::Node;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -284,7 +284,7 @@ fn addresses_change(cluster: &mut Cluster) {
 
 #[test]
 fn a_server_without_a_cluster_serves_too() {
-    let server = crate::cluster::Lone::start();
+    let server = super::cluster::Lone::start();
     runtime().block_on(async {
         let client = Client::connect([server.address()])
             .await

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use fulmar_client::{Client, Options};
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, runtime};
+use super::cluster::{Cluster, runtime};
 
 const KEYS: usize = 200;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::relay::{Direction, Gate, relay};
+use super::relay::{Direction, Gate, relay};
 
 /// How the proxy treats traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
-use crate::cluster::{Lone, runtime};
+use super::cluster::{Lone, runtime};
 
 /// A write that a proxy has kept, and its connection to the server.
 type Kept = (Vec<u8>, TcpStream);

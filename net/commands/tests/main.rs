@@ -1,4 +1,4 @@
-//! Commands by themselves. `net/node/tests/commands` has them with several shards and clients.
+//! Commands by themselves. `net/node/src/tests` has them with several shards and clients.
 
 mod acl;
 mod describe;

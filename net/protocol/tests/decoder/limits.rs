@@ -5,8 +5,8 @@ use fulmar_protocol::resp::{
     WireError,
 };
 
-use crate::driver::{Driver, Outcome};
-use crate::reference;
+use super::driver::{Driver, Outcome};
+use super::reference;
 
 const VALUE_BYTES_MAX: usize = 100_000;
 

@@ -7,8 +7,8 @@ use proptest::prelude::{
 };
 use proptest::sample::{Index, select};
 
-use crate::driver::Driver;
-use crate::reference;
+use super::driver::Driver;
+use super::reference;
 
 const VALUE_BYTES_MAX: usize = 30_000;
 

@@ -2,7 +2,7 @@
 
 use fulmar_protocol::resp::{ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, BULK_BYTES_MAX, WireError};
 
-use crate::driver::Outcome;
+use super::driver::Outcome;
 
 /// The outcomes of the complete commands in `stream`.
 pub(crate) fn parse(mut stream: &[u8], value_bytes_max: usize) -> Vec<Outcome> {

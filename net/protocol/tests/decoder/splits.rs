@@ -2,8 +2,8 @@
 
 use fulmar_protocol::resp::WireError;
 
-use crate::driver::{Driver, Outcome};
-use crate::reference;
+use super::driver::{Driver, Outcome};
+use super::reference;
 
 fn check(stream: &[u8]) -> Vec<Outcome> {
     let value_bytes_max = 64 * 1024;

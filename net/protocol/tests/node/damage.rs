@@ -8,7 +8,7 @@ use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
 use proptest::sample::select;
 
-use crate::samples::{Sample, open, sample, seal};
+use super::samples::{Sample, open, sample, seal};
 
 const KINDS: [u8; 14] = [1, 2, 3, 4, 5, 6, 7, 16, 17, 18, 19, 20, 32, 33];
 

@@ -5,7 +5,7 @@ use fulmar_protocol::node::{
     Purpose, Versions, WireError,
 };
 
-use crate::samples::{Sample, decode_one, open, seal};
+use super::samples::{Sample, decode_one, open, seal};
 
 const HELLO: Hello = Hello {
     versions: Versions {

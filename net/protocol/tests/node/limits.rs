@@ -6,7 +6,7 @@ use fulmar_protocol::node::{
     KEEP_MS_MAX, PART_BYTES_MAX, VALUE_BYTES_MAX, WireError,
 };
 
-use crate::samples::{HEAD, OwnedBlob, Sample, decode_one, open, seal};
+use super::samples::{HEAD, OwnedBlob, Sample, decode_one, open, seal};
 
 fn varint(mut value: u64) -> Vec<u8> {
     let mut out = Vec::new();

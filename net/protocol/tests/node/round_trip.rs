@@ -4,7 +4,7 @@ use fulmar_protocol::node::{Decoded, Encoder};
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, proptest};
 
-use crate::samples::{Sample, decode_one, open, sample};
+use super::samples::{Sample, decode_one, open, sample};
 
 /// The frames decoded from a stream that arrives in `pieces`.
 fn decode_pieces<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> Vec<Vec<u8>> {

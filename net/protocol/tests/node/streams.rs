@@ -8,7 +8,7 @@ use fulmar_protocol::resp::Slices;
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, Strategy, any, prop_assert_eq, prop_oneof, proptest};
 
-use crate::samples::{HEAD, OwnedBlob, Sample, constant, decode_one, open};
+use super::samples::{HEAD, OwnedBlob, Sample, constant, decode_one, open};
 
 /// A command's arguments, of all lengths.
 fn command() -> impl Strategy<Value = Vec<Vec<u8>>> {

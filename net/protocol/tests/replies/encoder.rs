@@ -5,7 +5,7 @@ use fulmar_protocol::{CommandError, ReplySink};
 use proptest::collection::vec;
 use proptest::prelude::{BoxedStrategy, Just, Strategy, any, prop_assert_eq, prop_oneof, proptest};
 
-use crate::parser::{Reply, one_reply};
+use super::parser::{Reply, one_reply};
 
 fn bytes(version: RespVersion, send: impl FnOnce(&mut dyn ReplySink)) -> String {
     let mut out = b"before".to_vec();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::support::{Client, Cluster, settle, three};
+use super::support::{Client, Cluster, settle, three};
 
 const KEYS: usize = 600;
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use fulmar_server::{Dispatch, Minority};
 
-use crate::support::{Running, settle, three};
+use super::support::{Running, settle, three};
 
 #[test]
 fn lags_and_counts_are_published() {
     let cluster = three();
     let mut client = cluster.nodes[0].client();
-    let sent = |client: &mut crate::support::Client| -> u64 {
+    let sent = |client: &mut super::support::Client| -> u64 {
         client
             .info("cluster_forwards_sent")
             .parse()

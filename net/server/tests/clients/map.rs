@@ -2,7 +2,7 @@
 
 use fulmar_server::Minority;
 
-use crate::support::{Cluster, alone, settle, three};
+use super::support::{Cluster, alone, settle, three};
 
 #[test]
 fn a_node_is_ready_when_its_copies_are_whole() {

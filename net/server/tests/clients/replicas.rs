@@ -2,7 +2,7 @@
 
 use fulmar_server::Minority;
 
-use crate::support::{Client, Cluster, alone, settle, three};
+use super::support::{Client, Cluster, alone, settle, three};
 
 #[test]
 fn replicas_answer_reads_and_send_writes_to_the_primary() {

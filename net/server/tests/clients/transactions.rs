@@ -1,6 +1,6 @@
 //! Transactions sent to an arbitrary node.
 
-use crate::support::three;
+use super::support::three;
 
 #[test]
 fn a_queue_is_executed_by_the_node_that_has_its_keys() {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use fulmar_server::Minority;
 
-use crate::support::{Cluster, alone, settle, three};
+use super::support::{Cluster, alone, settle, three};
 
 /// Keys spread over all nodes and cores.
 fn keys() -> impl Iterator<Item = String> {

@@ -12,7 +12,7 @@ use fulmar_protocol::node::{
     ReplyForm, Versions,
 };
 
-use crate::node::{Node, connect, ends, read_some, wait};
+use super::node::{Node, connect, ends, read_some, wait};
 
 const OWN: Identity = Identity {
     cluster: 0,
@@ -200,7 +200,7 @@ fn a_write_that_comes_late_is_not_executed() {
 fn a_write_from_before_its_senders_removal_is_not_executed() {
     let first = Node::start(b"secret", &[]);
     let mut second = Node::start(b"secret", &[&first]);
-    crate::node::wait_until_shared(&[&first, &second]);
+    super::node::wait_until_shared(&[&first, &second]);
     let node = FakeNode::greet(&second, b"secret", Purpose::Forward, OWN).node;
     let epoch = || {
         first
@@ -219,7 +219,7 @@ fn a_write_from_before_its_senders_removal_is_not_executed() {
         Identity { node, ..OWN },
     );
     let (late, fresh) = (fake.head(sent_in), fake.head(epoch()));
-    for key in crate::node::keys().take(16) {
+    for key in super::node::keys().take(16) {
         let set: &[&[u8]] = &[b"SET", &key, b"value"];
         assert_eq!(fake.forward(&late, set), Said::Status(ForwardStatus::Moved));
         assert_eq!(fake.forward(&fresh, set), Said::Reply(b"+OK\r\n".to_vec()));
@@ -230,10 +230,10 @@ fn a_write_from_before_its_senders_removal_is_not_executed() {
 fn keys_of_another_node_are_not_answered_and_newer_topologies_waited_for() {
     let first = Node::start(b"secret", &[]);
     let second = Node::start(b"secret", &[&first]);
-    crate::node::wait_until_shared(&[&first, &second]);
+    super::node::wait_until_shared(&[&first, &second]);
     let mut fake = FakeNode::greet(&first, b"secret", Purpose::Forward, OWN);
     let (older, newer) = (fake.head(1), fake.head(1 << 40));
-    let (theirs, own): (Vec<_>, Vec<_>) = crate::node::keys().take(16).partition(|key| {
+    let (theirs, own): (Vec<_>, Vec<_>) = super::node::keys().take(16).partition(|key| {
         fake.forward(&older, &[b"GET", key]) == Said::Status(ForwardStatus::Moved)
     });
     assert!((1..16).contains(&theirs.len()), "{}", theirs.len());

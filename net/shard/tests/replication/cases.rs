@@ -5,8 +5,8 @@ use fulmar_cluster::replication::{CopyPosition, Limits, RemoteCore, Role, Verdic
 use fulmar_cluster::{Epoch, NodeId, Range, Seq, ShardIndex};
 use fulmar_shard::{Access, Shard};
 
-use crate::check::items;
-use crate::world::{ROOMY, Sizes, World};
+use super::check::items;
+use super::world::{ROOMY, Sizes, World};
 
 pub(crate) fn core(id: u64) -> RemoteCore {
     RemoteCore {

@@ -6,7 +6,7 @@ use fulmar_cluster::Range;
 use fulmar_cluster::replication::{Digest, DigestWalk};
 use fulmar_engine::{CollectionType, Item, Time};
 
-use crate::world::{Node, World};
+use super::world::{Node, World};
 
 /// Items with their values and deadlines.
 pub(crate) type Items = BTreeMap<Vec<u8>, (Vec<u8>, Option<Time>)>;

@@ -2,9 +2,9 @@
 
 use fulmar_cluster::FormatLevel;
 
-use crate::cases::{pair, pass_one};
-use crate::random::Random;
-use crate::world::{ROOMY, Sizes, World};
+use super::cases::{pair, pass_one};
+use super::random::Random;
+use super::world::{ROOMY, Sizes, World};
 
 /// A key, and the place of its type among hash, set, sorted set and list.
 type Typed<'a> = (&'a [u8], usize);

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use fulmar_cluster::Range;
 use fulmar_cluster::replication::Write;
 
-use crate::random::Random;
-use crate::world::{TAGS, World};
+use super::random::Random;
+use super::world::{TAGS, World};
 
 /// Keys of each kind under each tag.
 const KEYS_COUNT: usize = 12;

@@ -6,8 +6,8 @@ use std::hash::BuildHasher;
 use fulmar_cluster::Range;
 use hashbrown::DefaultHashBuilder;
 
-use crate::random::Random;
-use crate::world::{TAGS, World};
+use super::random::Random;
+use super::world::{TAGS, World};
 
 /// Lengths of new values: one that has no stamp, one that is sent as one entry, and some for different lanes.
 const LENGTHS: [usize; 5] = [100, 20_000, 100_000, 400_000, 1_200_000];
@@ -45,7 +45,7 @@ impl Editor {
             return;
         }
         match self.has_collections {
-            true => crate::collections::change(world, random, index, (key, number)),
+            true => super::collections::change(world, random, index, (key, number)),
             false => Self::change_string(world, random, index, key),
         }
         let state = world.value(index, key);
@@ -112,7 +112,7 @@ impl Editor {
             let primary = world.index_of(world.newest.copies(Range::of(&key)).primary);
             match self.has_collections {
                 true => {
-                    crate::collections::add(world, primary, (&key, number), &[b"last".to_vec()]);
+                    super::collections::add(world, primary, (&key, number), &[b"last".to_vec()]);
                 }
                 false => _ = world.run(primary, &[b"APPEND", &key, b"last"]),
             }

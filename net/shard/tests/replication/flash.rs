@@ -6,8 +6,8 @@ use fulmar_engine::Eviction;
 use fulmar_engine::flash::{Header, Log};
 use fulmar_shard::{Budget, Flash};
 
-use crate::cases::{pair, pass_one, range_a};
-use crate::world::{ROOMY, World};
+use super::cases::{pair, pass_one, range_a};
+use super::world::{ROOMY, World};
 
 const COLD: &[u8] = b"{a}cold";
 

@@ -5,8 +5,8 @@ use fulmar_cluster::replication::{Limits, Unsaved};
 use fulmar_cluster::{FormatLevel, NodeId};
 use fulmar_engine::Eviction;
 
-use crate::cases::{core, last_write, pair, pass_one, range_a};
-use crate::world::{ROOMY, Sizes, World};
+use super::cases::{core, last_write, pair, pass_one, range_a};
+use super::world::{ROOMY, Sizes, World};
 
 const LONG: &[u8] = b"{a}long";
 

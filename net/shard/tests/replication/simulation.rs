@@ -1,15 +1,15 @@
 //! A seeded simulation: commands, connections that break, late and repeated messages, failovers,
 //! partitions with writes on both sides, restarts; in the end all copies are equal.
 //!
-//! `FULMAR_SEED=7 cargo test -p fulmar-shard --test replication` runs one seed alone, `7..100` many.
+//! `FULMAR_SEED=7 cargo test --workspace --test shard simulation` runs one seed alone, `7..100` many.
 
 use fulmar_cluster::replication::Limits;
 use fulmar_cluster::{Copies, FormatLevel, NodeId, Range};
 
-use crate::commands::{Client, version_of};
-use crate::edits::Editor;
-use crate::random::Random;
-use crate::world::{ROOMY, Sizes, World};
+use super::commands::{Client, version_of};
+use super::edits::Editor;
+use super::random::Random;
+use super::world::{ROOMY, Sizes, World};
 
 /// Copies of a range while the simulation runs.
 const COPIES: usize = 3;
@@ -254,7 +254,7 @@ impl Simulation {
             let has_it = |id: NodeId| {
                 let node = &world.nodes[world.index_of(id)];
                 let mut version = 0;
-                let held = crate::check::items(node, range, world.now.time);
+                let held = super::check::items(node, range, world.now.time);
                 if let Some((value, _)) = held.get(&recorded.key) {
                     version = version_of(value);
                 }
@@ -444,7 +444,7 @@ impl Simulation {
     fn assert_no_item_is_older(&self, range: Range) {
         let world = &self.world;
         let copies = world.newest.copies(range);
-        let of = |id| crate::check::items(&world.nodes[world.index_of(id)], range, world.now.time);
+        let of = |id| super::check::items(&world.nodes[world.index_of(id)], range, world.now.time);
         let expected = of(copies.primary);
         for id in copies.followers() {
             for (key, (value, _)) in of(id) {

@@ -1,7 +1,7 @@
 //! After each batch, a follower has all writes of a transaction or none.
 
-use crate::random::Random;
-use crate::world::{ROOMY, World};
+use super::random::Random;
+use super::world::{ROOMY, World};
 
 const ACCOUNTS_COUNT: usize = 1_500;
 

@@ -19,8 +19,8 @@ use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::{Now, Placement, RangeOf, Shard, ShardStore};
 
-use crate::held::Held;
-use crate::wire::{Batch, Reply};
+use super::held::Held;
+use super::wire::{Batch, Reply};
 
 /// A process, alive or dead.
 pub(crate) struct Node {
@@ -574,7 +574,7 @@ impl World {
     pub(crate) fn value(&self, index: usize, key: &[u8]) -> Option<Vec<u8>> {
         let (range, node) = (Range::of(key), &self.nodes[index]);
         let key = Key::new(key, range.index(), node.hasher.hash(key));
-        Some(crate::check::bytes_of(
+        Some(super::check::bytes_of(
             &node.shard(range).cache().peek(&key, self.now.time)?,
         ))
     }

@@ -3,7 +3,7 @@
 //! A random walk over value lengths, hash tags, deadlines and write rates, for hours of virtual time. The shards are
 //! compared with a perfect LRU of the same limit; the share of its bytes that they lack is their shortfall. No value
 //! that fits is refused, and the limit holds. The long form prints each step:
-//! `FULMAR_WALK_MIB=256 cargo test --release -p fulmar-shard --test memory -- --nocapture`.
+//! `FULMAR_WALK_MIB=256 cargo test --release -p fulmar-shard --test shard memory:: -- --nocapture`.
 
 mod budget;
 mod perfect_lru;

@@ -9,12 +9,6 @@ mod counters;
 mod faults;
 mod interface;
 mod local_cache;
-#[allow(
-    dead_code,
-    reason = "shared with the tests of clusters, which use more of it"
-)]
-#[path = "../cluster/nodes.rs"]
-mod nodes;
 mod proxy;
 mod relay;
 mod retries;

@@ -1,7 +1,5 @@
 //! Clusters of real processes: how nodes stop and come back, and the commands for operators.
 
-mod nodes;
-
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;

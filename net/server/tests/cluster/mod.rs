@@ -15,7 +15,7 @@ use fulmar_protocol::node::{
 use fulmar_server::Server;
 use tempfile::TempDir;
 
-use crate::node::{Client, Node, config, connect, ends, keys, read_some, wait, wait_until_shared};
+use self::node::{Client, Node, config, connect, ends, keys, read_some, wait, wait_until_shared};
 
 #[test]
 fn two_nodes_with_the_secret_form_a_cluster_and_answer_for_each_other() {

@@ -1,4 +1,0 @@
-//! Replies: the encoder's bytes, and what COMMAND and the HELP texts answer.
-
-mod encoder;
-mod parser;

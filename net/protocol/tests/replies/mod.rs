@@ -1,0 +1,4 @@
+//! Replies: the encoder's bytes.
+
+mod encoder;
+mod parser;
