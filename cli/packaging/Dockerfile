@@ -1,4 +1,4 @@
-# The image holds only the static server binary. ./build-image prepares the files that are copied here.
+# The image holds only the static server binary and its licences. ./build-image prepares the files that are copied here.
 FROM scratch
 COPY usr /usr
 # A cluster node keeps its ID and votes here.

@@ -107,6 +107,10 @@ def check() -> Iterator[tuple[str, object, bool]]:
     yield "one shard for half a CPU", shards, shards == "1"
     user = server.user()
     yield "an ordinary user", user, user != 0
+    notices = Path(f"/proc/{server.pid}/root/usr/share/doc/fulmar/THIRD-PARTY-NOTICES").read_text()
+    holders = ("Lua.org", "Yann Collet", "Jens Axboe", "Leon Sorokin", "Tokio Contributors", "GNU C Library")
+    unnamed = [holder for holder in holders if holder not in notices]
+    yield "the notices of crates and of bundled code", unnamed, not unnamed
     code = server.stop()
     yield "exit code 0 after podman stop", code, code == 0
 
