@@ -12,7 +12,7 @@ impl FormatLevel {
     pub const FIRST: Self = Self(1);
     /// Release 0.2: collections; effects, stamps and lanes in replication; a leaving node alone limits its drain.
     pub const EFFECTS: Self = Self(2);
-    /// Receipts of writes; SCAN by ranges; one request a node for a blocking pop.
+    /// Release 0.3: receipts of writes; SCAN by ranges; one request a node for a blocking pop.
     pub const RECEIPTS: Self = Self(3);
     /// The layout `whole`, which came with the same release.
     pub const LAYOUTS: Self = Self::RECEIPTS;
