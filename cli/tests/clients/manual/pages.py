@@ -48,7 +48,7 @@ def anchors(page):
 def links_and_length(context):
     """Each link leads somewhere, and each page is linked."""
     docs, broken, linked = set(ROOT.glob("docs/**/*.md")), [], set()
-    for page in [*docs, *ROOT.glob("*.md"), *ROOT.glob("net/*/README.md"), ROOT / "cli/tests/clients/README.md"]:
+    for page in [*docs, *ROOT.glob("*.md"), *ROOT.glob("net/**/README.md"), ROOT / "cli/tests/clients/README.md"]:
         for path, anchor in re.findall(r"\]\((?!http)([^)#\s]*)#?([^)\s]*)\)", prose(page)):
             target = (page.parent / path).resolve() if path else page
             linked |= {target} - {page}
