@@ -11,7 +11,7 @@ const ARGUMENTS_FIELD: usize = 45;
 ///
 /// # Errors
 /// The kernel does not allow a process to write to its own memory through /proc.
-pub(crate) fn hide_arguments(flags: &[&str]) -> io::Result<()> {
+pub fn hide_arguments(flags: &[&str]) -> io::Result<()> {
     let arguments = fs::read("/proc/self/cmdline")?;
     let mut secrets = Vec::new();
     let (mut at, mut is_value) = (0, false);

@@ -6,19 +6,20 @@ use clap::Args;
 use redis::{ConnectionAddr, IntoConnectionInfo};
 
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct Login {
+#[expect(missing_docs, reason = "clap would show them as a command's help")]
+pub struct Login {
     /// User to authenticate as [default: default]
     #[arg(long, value_name = "NAME", env = "FULMAR_USER")]
-    pub(crate) user: Option<String>,
+    pub user: Option<String>,
     /// Password to authenticate with
     #[arg(long, env = "FULMAR_PASSWORD", hide_env_values = true)]
-    pub(crate) password: Option<String>,
+    pub password: Option<String>,
     /// Connect with TLS; implied by a rediss:// URL
     #[arg(long)]
-    pub(crate) tls: bool,
+    pub tls: bool,
     /// CA certificates used to verify the server (PEM) [default: the system's]
     #[arg(long, value_name = "FILE", env = "FULMAR_TLS_CA_CERT_FILE")]
-    pub(crate) tls_ca_cert_file: Option<PathBuf>,
+    pub tls_ca_cert_file: Option<PathBuf>,
     /// Client certificate, for servers that ask for one (PEM)
     #[arg(
         long,
@@ -26,7 +27,7 @@ pub(crate) struct Login {
         env = "FULMAR_TLS_CERT_FILE",
         requires = "tls_key_file"
     )]
-    pub(crate) tls_cert_file: Option<PathBuf>,
+    pub tls_cert_file: Option<PathBuf>,
     /// Private key for --tls-cert-file (PEM)
     #[arg(
         long,
@@ -34,12 +35,12 @@ pub(crate) struct Login {
         env = "FULMAR_TLS_KEY_FILE",
         requires = "tls_cert_file"
     )]
-    pub(crate) tls_key_file: Option<PathBuf>,
+    pub tls_key_file: Option<PathBuf>,
 }
 
 impl Login {
     /// Returns the address in `text`, which may be a URL. A URL's credentials and TLS scheme override earlier settings.
-    pub(crate) fn take_from(&mut self, text: &str) -> Result<String, String> {
+    pub fn take_from(&mut self, text: &str) -> Result<String, String> {
         if !text.contains("://") {
             return Ok(text.to_owned());
         }
@@ -78,7 +79,7 @@ impl Login {
     }
 
     /// The user's name and password, if there is a password.
-    pub(crate) fn credentials(&self) -> Option<(&str, &str)> {
+    pub fn credentials(&self) -> Option<(&str, &str)> {
         let user = self.user.as_deref().unwrap_or("default");
         self.password.as_deref().map(|password| (user, password))
     }

@@ -2,11 +2,8 @@
 
 mod cluster;
 mod drop;
-mod hidden;
 mod line;
 mod log;
-mod login;
-mod manual;
 mod migrate;
 mod node;
 mod notify;
@@ -32,6 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
+use fulmar::{hidden, manual};
 use fulmar_server::machine::Granted;
 use fulmar_server::{Losses, Server, Shutdown, Summary};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};

@@ -1,5 +1,4 @@
-//! Shell completions and manual pages, generated from the definition of a command line. Part of both
-//! binaries.
+//! Shell completions and manual pages, generated from the definition of a command line.
 
 use std::io::{self, Write, stdout};
 use std::path::Path;
@@ -9,7 +8,7 @@ use clap::Command;
 use clap_complete::Shell;
 
 /// Prints the completion script for a shell.
-pub(crate) fn print_completions(mut command: Command, shell: Shell) -> ExitCode {
+pub fn print_completions(mut command: Command, shell: Shell) -> ExitCode {
     let name = command.get_name().to_owned();
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, &name, &mut script);
@@ -18,7 +17,7 @@ pub(crate) fn print_completions(mut command: Command, shell: Shell) -> ExitCode 
 }
 
 /// Writes a page for this command and for each of its subcommands, and creates the directory if necessary.
-pub(crate) fn write_pages(command: Command, directory: &Path) -> ExitCode {
+pub fn write_pages(command: Command, directory: &Path) -> ExitCode {
     let name = command.get_name().to_owned();
     let written = std::fs::create_dir_all(directory)
         .and_then(|()| clap_mangen::generate_to(command, directory));

@@ -6,12 +6,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fulmar::login::Login;
 use fulmar_server::{ServerCheck, System, TlsClient};
 use redis::{FromRedisValue, Parser, RedisError, Value};
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConnection, StreamOwned};
-
-use crate::login::Login;
 
 const BUFFER_BYTES: usize = 64 << 10;
 const CONNECT_MAX: Duration = Duration::from_secs(3);

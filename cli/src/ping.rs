@@ -4,8 +4,8 @@ use std::error::Error;
 use std::process::ExitCode;
 
 use clap::Args;
+use fulmar::login::Login;
 
-use crate::login::Login;
 use crate::node::Node;
 use crate::settings::Settings;
 use crate::tool::FAILED;

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::process::ExitCode;
 
 use clap::Args;
+use fulmar::login::Login;
 
-use crate::login::Login;
 use crate::node::{Node, NodeError};
 
 /// Copies differ, or the requested operation did not complete.

@@ -2,13 +2,13 @@
 //!
 //! Flags are only parsed here; `config` combines them and checks them against each other.
 
-use crate::login::Login;
 use crate::units::{parse_duration, parse_duration_nonzero};
 use crate::wire::Protocol;
 use crate::workload::{Distribution, Rate, Type, ValueSizes};
 use clap::Parser;
 use clap::error::ErrorKind;
 use clap_complete::Shell;
+use fulmar::login::Login;
 use std::path::PathBuf;
 use std::time::Duration;
 

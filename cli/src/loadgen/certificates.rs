@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use crate::login::Login;
+use fulmar::login::Login;
 
 /// The certificates and the key for TLS, in PEM.
 #[derive(Clone, Debug)]
@@ -12,20 +12,23 @@ pub(crate) struct Certificates {
     pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-impl Login {
+impl Certificates {
     /// The certificates, if TLS is used.
-    pub(crate) fn certificates(&self) -> Result<Option<Certificates>, String> {
-        if !self.tls {
+    pub(crate) fn read(login: &Login) -> Result<Option<Self>, String> {
+        if !login.tls {
             return Ok(None);
         }
         let read = |path: &PathBuf| {
             fs::read(path).map_err(|error| format!("{path}: {error}", path = path.display()))
         };
-        let authorities = self.tls_ca_cert_file.as_ref();
+        let authorities = login.tls_ca_cert_file.as_ref();
         let authorities = authorities.ok_or("TLS needs --tls-ca-cert-file")?;
-        let identity = self.tls_cert_file.as_ref().zip(self.tls_key_file.as_ref());
+        let identity = login
+            .tls_cert_file
+            .as_ref()
+            .zip(login.tls_key_file.as_ref());
         let identity = identity.map(|(own, key)| Ok::<_, String>((read(own)?, read(key)?)));
-        Ok(Some(Certificates {
+        Ok(Some(Self {
             authorities: read(authorities)?,
             identity: identity.transpose()?,
         }))

@@ -2,10 +2,10 @@
 
 use crate::args::{Args, Ratio};
 use crate::certificates::Certificates;
-use crate::login::Login;
 use crate::units::{grouped, nanos};
 use crate::wire::{Operation, Protocol, Requests, Ttl, put_words};
 use crate::workload::{Collections, KEY_BYTES_MAX, KeyChooser, KeyFormat, Rate, Type, Values};
+use fulmar::login::Login;
 use rand::Rng;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -173,7 +173,7 @@ impl Config {
             collections,
             data: describe_data(&args),
             prefill: args.prefill,
-            certificates: login.certificates()?,
+            certificates: Certificates::read(&login)?,
             login,
             verify: args.verify,
             seed: args.seed,

@@ -16,15 +16,6 @@ mod args;
 mod certificates;
 mod config;
 mod drive;
-#[path = "../hidden.rs"]
-mod hidden;
-#[path = "../login.rs"]
-mod login;
-#[path = "../manual.rs"]
-mod manual;
-#[cfg(test)]
-#[path = "../reference/page.rs"]
-mod page;
 mod report;
 mod units;
 mod wire;
@@ -34,6 +25,9 @@ use args::Args;
 use clap::CommandFactory;
 use config::Config;
 use drive::{Failure, RunEnd};
+#[cfg(test)]
+use fulmar::reference_page as page;
+use fulmar::{hidden, manual};
 use report::{Figures, Side, html_page, write_table};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use std::collections::BTreeMap;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use clap::Args;
+use fulmar::login::Login;
 use fulmar_commands::rdb::{self};
 
 use super::follower::Follower;
@@ -17,7 +18,6 @@ use super::replica::Replica;
 use super::sources::{RESHARDED, Sources};
 use super::tracking::Tracking;
 use super::{Done, Failure, files, memcached, scan};
-use crate::login::Login;
 use crate::node::{Node, NodeError, REPLY_MAX};
 use crate::size::Size;
 use crate::tool::{Ending, Target};

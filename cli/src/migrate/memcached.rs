@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use fulmar::login::Login;
 
 use super::pipeline::Pipeline;
 use super::progress::Progress;
 use super::{Done, Failure, unix_ms};
-use crate::login::Login;
 use crate::node::{Node, NodeError, REPLY_MAX};
 
 pub(super) const SCHEME: &str = "memcached://";

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use fulmar::reference_page as page;
 use fulmar_commands::table::{COMMANDS, CommandSpec, Flags, Keys, Scope};
 use fulmar_protocol::command::glob;
-
-use super::page;
 
 const HEAD: &str = "\
 # Commands

@@ -1,9 +1,9 @@
 //! Generates the reference pages of commands, settings and tools, and tests that they are current.
 
 mod commands;
-mod page;
 
 use clap::{Args, Command, CommandFactory};
+use fulmar::reference_page as page;
 
 use crate::Arguments;
 use crate::settings::{Settings, config_set_name, is_reloaded};

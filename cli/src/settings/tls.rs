@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::ValueEnum;
+use fulmar::login::Login;
 use fulmar_server::{AuthClients, TlsConfig, TlsNodes, UserField};
 use serde::{Deserialize, Serialize};
 
 use super::Settings;
-use crate::login::Login;
 
 /// Whether clients must have a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize, Serialize)]

@@ -1,11 +1,11 @@
-//! What the generated pages have in common.
+//! What the pages of `docs/reference` have in common that the binaries' tests generate.
 
 use std::path::Path;
 
 use clap::{Arg, Command};
 
 /// Fails unless the page has this text. With `FULMAR_WRITE_DOCS` it is written instead.
-pub(crate) fn require_current(name: &str, text: &str) {
+pub fn require_current(name: &str, text: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../docs/reference")
         .join(name);
@@ -21,7 +21,8 @@ pub(crate) fn require_current(name: &str, text: &str) {
     );
 }
 
-pub(crate) fn row(cells: &[&str]) -> String {
+/// A row of a Markdown table.
+pub fn row(cells: &[&str]) -> String {
     let cells: Vec<String> = cells
         .iter()
         .map(|cell| cell.replace('|', "\\|").replace('\n', " "))
@@ -29,12 +30,13 @@ pub(crate) fn row(cells: &[&str]) -> String {
     format!("| {} |\n", cells.join(" | "))
 }
 
-pub(crate) fn head(titles: &[&str]) -> String {
+/// The head of a Markdown table.
+pub fn head(titles: &[&str]) -> String {
     format!("\n{}|{}\n", row(titles), "---|".repeat(titles.len()))
 }
 
 /// A flag as it is typed, its meaning, and its default.
-pub(crate) fn describe(flag: &Arg) -> [String; 3] {
+pub fn describe(flag: &Arg) -> [String; 3] {
     let takes_value = flag.get_action().takes_values();
     let short = flag.get_short().map(|short| format!("-{short},"));
     let value = flag.get_value_names().filter(|_| takes_value).map(|names| {
@@ -77,14 +79,15 @@ pub(crate) fn describe(flag: &Arg) -> [String; 3] {
     [format!("`{}`", name.join(" ")), meaning, default.into()]
 }
 
-pub(crate) fn variable(flag: &Arg) -> String {
+/// A flag's environment variable, if it has one.
+pub fn variable(flag: &Arg) -> String {
     flag.get_env()
         .map(|name| format!("`{}`", name.display()))
         .unwrap_or_default()
 }
 
 /// A table of flags; nothing if there are none.
-pub(crate) fn flags<'a>(flags: impl Iterator<Item = &'a Arg>) -> String {
+pub fn flags<'a>(flags: impl Iterator<Item = &'a Arg>) -> String {
     let line = |flag| {
         let [name, meaning, default] = describe(flag);
         row(&[&name, &meaning, &default, &variable(flag)])
@@ -99,7 +102,8 @@ pub(crate) fn flags<'a>(flags: impl Iterator<Item = &'a Arg>) -> String {
     }
 }
 
-pub(crate) fn about(command: &Command) -> String {
+/// A command's description.
+pub fn about(command: &Command) -> String {
     let text = command
         .get_long_about()
         .or_else(|| command.get_about())
