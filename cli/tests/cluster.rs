@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tempfile::tempdir;
 
-use crate::nodes::{Node, alone, free_port};
+use crate::nodes::{Node, free_port};
 
 const KEYS: usize = 300;
 
@@ -58,7 +58,6 @@ fn two_nodes(directory: &Path) -> [Node; 2] {
 
 #[test]
 fn a_drained_node_hands_over_in_one_epoch_and_is_filled_when_it_returns() {
-    let _alone = alone();
     let directory = tempdir().expect("a directory");
     let [mut first, mut second] = two_nodes(directory.path());
     let [first_port, second_port] = [first.port, second.port];
@@ -109,7 +108,6 @@ fn operate(port: u16, words: &[&str]) -> (i32, String) {
 
 #[test]
 fn operators_see_and_steer_a_cluster() {
-    let _alone = alone();
     let directory = tempdir().expect("a directory");
     let first_port = free_port();
     let (code, said) = operate(first_port, &["status"]);
@@ -173,7 +171,6 @@ fn operators_see_and_steer_a_cluster() {
 /// This also holds after a node is killed, returns or leaves, and after another joins.
 #[test]
 fn a_cluster_client_follows_its_keys() {
-    let _alone = alone();
     let directory = tempdir().expect("a directory");
     let first_port = free_port();
     let mut first = Node::start(directory.path(), first_port, None);
@@ -245,7 +242,6 @@ fn a_cluster_client_follows_its_keys() {
 
 #[test]
 fn loadgen_goes_through_the_client_library() {
-    let _alone = alone();
     let directory = tempdir().expect("a directory");
     let [first, _second] = two_nodes(directory.path());
     let figures_path = directory.path().join("figures.json");

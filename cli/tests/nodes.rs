@@ -6,7 +6,6 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -14,7 +13,7 @@ use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
 /// The timeout of every wait; long, because the machine may be heavily loaded.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 const LINES_SHOWN: usize = 30;
 const LOOK: Duration = Duration::from_millis(50);
 
@@ -182,10 +181,4 @@ fn http_port(port: u16) -> u16 {
 
 pub(crate) fn cluster_port(port: u16) -> u16 {
     port + 10_000
-}
-
-/// Allows one cluster at a time: under the load of two, live nodes are declared dead.
-pub(crate) fn alone() -> MutexGuard<'static, ()> {
-    static ALONE: Mutex<()> = Mutex::new(());
-    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,20 +2,19 @@
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::MutexGuard;
 
+use fulmar_client::Options;
 use tempfile::{TempDir, tempdir};
 use tokio::runtime::{Builder, Runtime};
 
 use super::between::Between;
 use super::proxy::Proxy;
-use crate::nodes::{Node, alone, free_port};
+use crate::nodes::{Node, PATIENCE, free_port};
 
 /// A fully replicated cluster. Fields are dropped in order: the nodes before their directory.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     directory: TempDir,
-    _alone: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
@@ -55,11 +54,9 @@ impl Cluster {
     }
 
     fn empty() -> Self {
-        let alone = alone();
         Self {
             nodes: Vec::new(),
             directory: tempdir().expect("a directory"),
-            _alone: alone,
         }
     }
 
@@ -142,6 +139,11 @@ pub(crate) fn runtime() -> Runtime {
         .enable_all()
         .build()
         .expect("threads")
+}
+
+/// Options for tests that are not about time-outs. On a busy machine, a healthy node can exceed the default ones.
+pub(crate) fn patient() -> Options {
+    Options::default().timeout(PATIENCE).reply_timeout(PATIENCE)
 }
 
 /// Whether long runs are enabled.

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use fulmar_client::blocking::Client;
 use fulmar_client::{Call, ErrorKind, Hash, List, Set, SortedSet};
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, patient};
 
 #[test]
 fn a_cluster_serves_the_typed_calls() {
     let cluster = Cluster::start(2);
-    let client = Client::connect(cluster.seeds()).expect("it answers");
+    let client = Client::connect_with(cluster.seeds(), patient()).expect("it answers");
     hashes(&client);
     sets(&client);
     sorted_sets(&client);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use fulmar_client::{BatchOptions, Client, Options};
 use rustix::process::Signal;
 
-use super::cluster::{Cluster, is_long, runtime};
+use super::cluster::{Cluster, is_long, patient, runtime};
 
 const RATE: u64 = 10_000;
 
@@ -20,7 +20,9 @@ fn counters_cost_little_and_are_exact_but_for_what_a_dead_node_had_alone() {
 fn ten_thousand_increments_a_second_are_twenty_operations(cluster: &Cluster) {
     let seconds = if is_long() { 20 } else { 1 };
     runtime().block_on(async {
-        let client = Client::connect(cluster.seeds()).await.expect("it answers");
+        let client = Client::connect_with(cluster.seeds(), patient())
+            .await
+            .expect("it answers");
         for parts in [1, 10] {
             let batcher = client.batcher(BatchOptions::default());
             let counter = batcher

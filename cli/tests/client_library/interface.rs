@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use fulmar_client::{
-    BatchOptions, Client, Command, ErrorKind, Options, ReadFrom, SetOptions, Ttl, Value, blocking,
+    BatchOptions, Client, Command, ErrorKind, ReadFrom, SetOptions, Ttl, Value, blocking,
 };
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::cluster::{Cluster, runtime};
+use super::cluster::{Cluster, patient, runtime};
 use crate::nodes::Node;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -21,7 +21,7 @@ fn a_cluster_serves_all_that_the_client_offers() {
     let mut cluster = Cluster::start(2);
     runtime().block_on(async {
         // One seed is enough.
-        let client = Client::connect(&cluster.seeds()[..1])
+        let client = Client::connect_with(&cluster.seeds()[..1], patient())
             .await
             .expect("it answers");
         assert_eq!(client.nodes().len(), 2);
@@ -133,9 +133,7 @@ async fn values_are_computed_once(client: &Client) {
 
 /// Each client stands for a process.
 async fn processes_compute_once(cluster: &Cluster) {
-    let options = Options::default()
-        .compute_grace(MINUTE)
-        .compute_wait(MINUTE);
+    let options = patient().compute_grace(MINUTE).compute_wait(MINUTE);
     let connect = || Client::connect_with(cluster.seeds(), options.clone());
     let (one, other) = (
         connect().await.expect("it answers"),
@@ -193,7 +191,7 @@ async fn processes_compute_once(cluster: &Cluster) {
 }
 
 async fn replicas(cluster: &Cluster) {
-    let options = Options::default().read_from(ReadFrom::Replica);
+    let options = patient().read_from(ReadFrom::Replica);
     let client = Client::connect_with(cluster.seeds(), options)
         .await
         .expect("it answers");
@@ -240,7 +238,7 @@ async fn hot_keys(cluster: &Cluster, client: &Client) {
 }
 
 fn threads(cluster: &Cluster) {
-    let client = blocking::Client::connect(cluster.seeds()).expect("it answers");
+    let client = blocking::Client::connect_with(cluster.seeds(), patient()).expect("it answers");
     client.set("k", "v").expect("stored");
     assert_eq!(client.get("k").expect("answered").expect("there"), "v");
     let batcher = client.batcher(BatchOptions::default());
@@ -259,7 +257,7 @@ fn addresses_change(cluster: &mut Cluster) {
     let runtime = runtime();
     let seeds = cluster.seeds();
     let client = runtime
-        .block_on(Client::connect(seeds.clone()))
+        .block_on(Client::connect_with(seeds.clone(), patient()))
         .expect("it answers");
     runtime.block_on(client.set("stays", "v")).expect("stored");
     for _ in 0..seeds.len() {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use fulmar_client::{Client, Options};
 use rustix::process::Signal;
 
-use super::cluster::{Cluster, runtime};
+use super::cluster::{Cluster, patient, runtime};
 
 const KEYS: usize = 200;
 
@@ -36,8 +36,8 @@ fn a_task_that_only_reads_a_kept_value_sees_it_change() {
     let mut one_thread = tokio::runtime::Builder::new_current_thread();
     let one_thread = one_thread.enable_all().build().expect("a runtime");
     one_thread.block_on(async {
-        let writer = connect(&cluster, Options::default()).await;
-        let reader = connect(&cluster, Options::default().local_cache(1_000, 1 << 20)).await;
+        let writer = connect(&cluster, patient()).await;
+        let reader = connect(&cluster, patient().local_cache(1_000, 1 << 20)).await;
         assert_eq!(reader.get("flag").await.expect("answered"), None);
         tokio::spawn(async move { writer.set("flag", "up").await });
         let started = Instant::now();
@@ -55,8 +55,8 @@ fn what_others_write_replaces_what_is_kept() {
     let mut cluster = Cluster::start(3);
     let mut victim = cluster.nodes.pop().expect("three");
     runtime().block_on(async {
-        let writer = connect(&cluster, Options::default()).await;
-        let reader = connect(&cluster, Options::default().local_cache(1_000, 1 << 20)).await;
+        let writer = connect(&cluster, patient()).await;
+        let reader = connect(&cluster, patient().local_cache(1_000, 1 << 20)).await;
         let gets = || cluster.sum("commandstats", "cmdstat_get");
         let started = Instant::now();
         let mut round = 0;

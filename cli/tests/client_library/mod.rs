@@ -1,6 +1,7 @@
 //! `fulmar-client` against real nodes: its whole API, and its behaviour under faults.
 //!
-//! The runs are short; `FULMAR_LONG=1` makes the faults last longer. `--nocapture` shows the measurements.
+//! The runs are short; `FULMAR_LONG=1` has more workers and longer faults, as in `.ci/long library`.
+//! `--nocapture` shows the measurements.
 
 mod between;
 mod cluster;

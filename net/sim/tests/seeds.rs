@@ -1,23 +1,23 @@
 //! Seeds that always run, and the simulator's own promises.
 
 use std::path::Path;
+use std::thread;
 
-use fulmar_sim::{Bug, Excuse, Plan, Tally, run, shrink};
+use fulmar_sim::{Bug, Excuse, Plan, run, shrink};
 
-const SEEDS_COUNT: u64 = 30;
+/// `.ci/long seeds` runs more, and checks that no checker is idle.
+const SEEDS_COUNT: u64 = 10;
 
 #[test]
 fn fixed_seeds_keep_all_promises() {
-    let mut tally = Tally::default();
-    for seed in 1..=SEEDS_COUNT {
-        let report = run(&Plan::new(seed));
-        assert_eq!(
-            report.finding, None,
-            "shrink it with: cargo sim --seed {seed}"
-        );
-        tally.add(&report.tally);
-    }
-    assert_eq!(tally.idle_checkers(SEEDS_COUNT), [""; 0]);
+    thread::scope(|scope| {
+        for seed in 1..=SEEDS_COUNT {
+            scope.spawn(move || {
+                let finding = run(&Plan::new(seed)).finding;
+                assert_eq!(finding, None, "shrink it with: cargo sim --seed {seed}");
+            });
+        }
+    });
 }
 
 #[test]
@@ -39,8 +39,12 @@ fn each_excuse_cites_the_docs() {
 
 #[test]
 fn the_same_seed_gives_the_same_trace_and_another_does_not() {
-    let reports = [21, 22, 21, 22].map(|seed| run(&Plan::new(seed)));
-    assert_eq!(reports[..2], reports[2..]);
+    let run_in_order =
+        |seeds: [u64; 2]| thread::spawn(move || seeds.map(|seed| run(&Plan::new(seed))));
+    let threads = [[21, 22], [22, 21]].map(run_in_order);
+    let [reports, mut again] = threads.map(|thread| thread.join().expect("no panic"));
+    again.reverse();
+    assert_eq!(reports, again);
     assert_ne!(reports[0].trace_hash, reports[1].trace_hash);
 }
 

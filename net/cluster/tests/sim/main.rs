@@ -1,6 +1,6 @@
 //! Simulates whole nodes in virtual time. A seed determines the entire schedule, so a failure can be replayed with
 //! `FULMAR_SIM_SEED=n`; add `FULMAR_SIM_TRACE=1` for a trace. `FULMAR_SIM_SEEDS=n` runs `n` schedules instead of the
-//! default few hundred.
+//! default few dozen, as `.ci/long seeds` does.
 
 mod checkers;
 mod data;
@@ -26,7 +26,7 @@ use data::InjectedBugs;
 use world::{Options, Report, run};
 
 /// The default number of schedules; four in five have 3 to 7 nodes.
-const SEEDS: u64 = 400;
+const SEEDS: u64 = 64;
 /// One schedule in this many uses the production placement.
 const REAL_PLACEMENT_EVERY: u64 = 16;
 /// In every third schedule, cores carry out their coordinator's requests with up to this delay.
@@ -34,7 +34,7 @@ const LAG_MS: u64 = 40;
 /// An injected bug must be detected within this many schedules.
 const SABOTAGED_SEEDS: u64 = 2_000;
 /// The number of large-cluster schedules, and their node count.
-const LARGE_SEEDS: u64 = 10;
+const LARGE_SEEDS: u64 = 2;
 const LARGE_NODES: u16 = 50;
 
 fn number(name: &str) -> Option<u64> {
