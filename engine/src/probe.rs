@@ -1,9 +1,7 @@
-//! Tells a simulator what the caches of its thread do. Without the feature `probe` this compiles to nothing.
+//! Tells a simulator what the caches of its thread do. Without debug assertions this compiles to nothing.
 
-#[cfg(feature = "probe")]
 use std::cell::{Cell, RefCell};
 
-#[cfg(feature = "probe")]
 thread_local! {
     static WORK: Cell<Work> = const { Cell::new(Work { keys: 0, elements: 0 }) };
     /// `None` until somebody asks for them.
@@ -42,35 +40,33 @@ pub enum Loss {
 }
 
 /// The work since the last call.
-#[cfg(feature = "probe")]
 pub fn take_work() -> Work {
     WORK.take()
 }
 
 /// The evictions since the last call.
-#[cfg(feature = "probe")]
 pub fn take_evicted() -> Vec<Evicted> {
     EVICTED.replace(Some(Vec::new())).unwrap_or_default()
 }
 
-#[inline(always)]
-pub(crate) fn count(_add: impl FnOnce(&mut Work)) {
-    #[cfg(feature = "probe")]
-    {
+#[inline]
+pub(crate) fn count(add: impl FnOnce(&mut Work)) {
+    if cfg!(debug_assertions) {
         let mut work = WORK.get();
-        _add(&mut work);
+        add(&mut work);
         WORK.set(work);
     }
 }
 
-#[inline(always)]
-pub(crate) fn report_eviction(_item: impl FnOnce() -> Evicted) {
-    #[cfg(feature = "probe")]
-    EVICTED.with_borrow_mut(|all| all.as_mut().map(|all| all.push(_item())));
+#[inline]
+pub(crate) fn report_eviction(item: impl FnOnce() -> Evicted) {
+    if cfg!(debug_assertions) {
+        EVICTED.with_borrow_mut(|all| all.as_mut().map(|all| all.push(item())));
+    }
 }
 
 /// Reports a [`Loss::Copy`].
-#[inline(always)]
+#[inline]
 pub fn report_lost_copy(key: &[u8]) {
     report_eviction(|| Evicted {
         key: key.to_vec(),
