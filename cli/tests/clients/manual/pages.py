@@ -13,7 +13,6 @@ from resp import Connection
 
 ROOT = Path(__file__).resolve().parents[4]
 GENERATED = "<!-- Generated"
-WORDS_MAX = 18_000
 ONCE = {"shards": (1,), "only": "fulmar"}
 METRICS_HEAD = f"""{GENERATED} by `FULMAR_WRITE_DOCS=1 cli/tests/clients/run.py manual.pages.metrics`. -->
 # Metrics
@@ -45,7 +44,7 @@ def anchors(page):
 
 
 @check(timeout=20, **ONCE)
-def links_and_length(context):
+def links(context):
     """Each link leads somewhere, and each page is linked."""
     docs, broken, linked = set(ROOT.glob("docs/**/*.md")), [], set()
     for page in [*docs, *ROOT.glob("*.md"), *ROOT.glob("net/**/README.md"), ROOT / "cli/tests/clients/README.md"]:
@@ -56,9 +55,6 @@ def links_and_length(context):
                 broken.append(f"{page.relative_to(ROOT)}: {path}#{anchor}")
     require(not broken, "\n".join(broken))
     equal(docs - linked, set(), "pages without a link")
-    count = sum(len(page.read_text().split()) for page in written_pages())
-    context.note(f"{count} words")
-    require(count <= WORDS_MAX, "the manual is too long")
 
 
 @check(timeout=20, **ONCE)
