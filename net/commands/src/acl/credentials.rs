@@ -46,6 +46,22 @@ impl Gate for Credentials {
             .map(|user| user.name().to_vec())
             .unwrap_or_default()
     }
+
+    /// What stands before a colon may be half of a password, unless it is the name of a user.
+    fn claimed_name(&self, header: &[u8]) -> Vec<u8> {
+        let credentials = header
+            .splitn(2, |&byte| byte == b' ')
+            .last()
+            .unwrap_or_default()
+            .trim_ascii();
+        let pair = STANDARD
+            .decode(credentials)
+            .unwrap_or_else(|_| credentials.to_vec());
+        let user = split(&pair).and_then(|(name, _)| self.users.get(name));
+        user.unwrap_or_else(|| self.users.default_user())
+            .name()
+            .to_vec()
+    }
 }
 
 /// The user whom a header authenticates. Basic has `user:password`; Bearer has the same, or only the default

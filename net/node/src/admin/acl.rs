@@ -25,8 +25,12 @@ pub(super) fn authenticate(
     }
     let name = user.unwrap_or_else(|| users.default_user().name());
     let Some(user) = users.authenticate(name, password) else {
-        let refusal = refusal_of((Reason::Auth, command.as_bytes(), name), client, now);
-        note(refusal, process, now);
+        note_failed_login(
+            (Reason::Auth, command.as_bytes(), name),
+            client,
+            process,
+            now,
+        );
         return Err(CommandError::WrongPassword);
     };
     client.user = Arc::clone(user);
@@ -50,11 +54,23 @@ pub(crate) fn authenticate_by_certificate(
             true
         }
         None => {
-            let refusal = refusal_of((Reason::Certificate, b"", name), client, now);
-            note(refusal, process, now);
+            note_failed_login((Reason::Certificate, b"", name), client, process, now);
             false
         }
     }
+}
+
+/// Adds a failed login to ACL LOG: its reason, its command or protocol, and its user.
+pub(crate) fn note_failed_login(
+    login: (Reason, &[u8], &[u8]),
+    client: &ClientState,
+    process: &Process,
+    now: Now,
+) {
+    if login.0 == Reason::Auth {
+        process.clients.log_wrong_password(client, now);
+    }
+    note(refusal_of(login, client, now), process, now);
 }
 
 /// Makes a client the default user again, as a new connection is.

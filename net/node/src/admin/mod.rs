@@ -3,7 +3,7 @@
 //!
 //! MULTI, EXEC, DISCARD, WATCH and UNWATCH hold shards, so [`Transaction`](fulmar_commands::Transaction) answers them.
 
-mod acl;
+pub(crate) mod acl;
 mod client;
 pub(crate) mod cluster;
 pub(crate) mod config;

@@ -203,17 +203,8 @@ pub(super) fn answer_on_node<'n>(
     if process.access.generation() != generation {
         process.clients.kill_revoked(&process.access.users());
     }
-    match (outcome, command) {
-        (Outcome::Done, _) if process.cluster.is_some() => {
-            news_of(command, registration, users_changes, dispatcher, news);
-        }
-        (
-            Outcome::Failed,
-            ConnectionCommand::Auth { .. } | ConnectionCommand::Hello { auth: Some(_), .. },
-        ) => {
-            process.clients.log_wrong_password(state, now);
-        }
-        _ => {}
+    if outcome == Outcome::Done && process.cluster.is_some() {
+        news_of(command, registration, users_changes, dispatcher, news);
     }
     outcome
 }

@@ -11,9 +11,12 @@ use fulmar_shard::UNASKED_BYTES_MAX;
 use super::incoming_body::IncomingBody;
 use super::pages;
 use super::stop::{COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for};
+use crate::admin::acl::note_failed_login;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Halt};
+use crate::host::socket::ClientAddress;
 use crate::request::{Client, Context, Origin};
+use crate::users::acl_log::Reason;
 
 /// The position of the value in SET and SETITEM.
 const VALUE: usize = 2;
@@ -35,14 +38,20 @@ pub(crate) struct HttpSession {
 }
 
 impl HttpSession {
-    pub(crate) fn new(dispatcher: &Dispatcher<'_>, is_for_pages: bool) -> Self {
+    pub(crate) fn new(
+        address: ClientAddress,
+        dispatcher: &Dispatcher<'_>,
+        is_for_pages: bool,
+    ) -> Self {
         let is_open = dispatcher.process().access.users().default_user().is_open();
+        let mut client = Client::unlisted(Origin::Http, dispatcher);
+        client.state.address = address;
         Self {
             decoder: Decoder::new(dispatcher.process().tuning.http_config()),
             body: IncomingBody::default(),
             users_generation: None,
             certified: None,
-            client: Client::unlisted(Origin::Http, dispatcher),
+            client,
             is_closing: false,
             is_for_pages,
             unproven_since: (!is_open).then_some(dispatcher.now().time),
@@ -54,6 +63,14 @@ impl HttpSession {
         let users = dispatcher.process().access.users();
         let user = users.get(name.as_bytes());
         let is_known = user.is_some_and(|user| user.is_on());
+        if !is_known {
+            note_failed_login(
+                (Reason::Certificate, b"", name.as_bytes()),
+                &self.client.state,
+                dispatcher.process(),
+                dispatcher.now(),
+            );
+        }
         (self.certified, self.users_generation) = (Some(name), None);
         self.unproven_since.take_if(|_| is_known);
         is_known
@@ -238,6 +255,14 @@ impl HttpSession {
                     submitted.map_or_else(|event| Some(stop_for(event, context)), |()| after(form))
                 }
             };
+            if let Some(user) = self.decoder.take_failed_login() {
+                note_failed_login(
+                    (Reason::Auth, b"HTTP", &user),
+                    &self.client.state,
+                    context.dispatcher.process(),
+                    context.dispatcher.now(),
+                );
+            }
             if let Some(stop) = stop {
                 return stop;
             }

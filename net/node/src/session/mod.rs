@@ -70,8 +70,16 @@ impl Session {
                 Self::OutboundNode(Box::new(OutboundNodeSession::new(name, dispatcher.host())))
             }
             Service::Relay => Self::Relay(RelaySession::new(dispatcher.now().time)),
-            Service::Http => Self::Http(Box::new(HttpSession::new(dispatcher, false))),
-            Service::Pages => Self::Http(Box::new(HttpSession::new(dispatcher, true))),
+            Service::Http => Self::Http(Box::new(HttpSession::new(
+                socket.address(),
+                dispatcher,
+                false,
+            ))),
+            Service::Pages => Self::Http(Box::new(HttpSession::new(
+                socket.address(),
+                dispatcher,
+                true,
+            ))),
         }
     }
 

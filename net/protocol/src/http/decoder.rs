@@ -65,6 +65,7 @@ pub enum Decoded<'a> {
 pub struct Decoder {
     config: Arc<Config>,
     gate: Box<dyn Gate>,
+    failed_login: Option<Vec<u8>>,
     /// Whether [`Options::user`] is set for all requests.
     pub names_users: bool,
     is_proven: bool,
@@ -101,6 +102,7 @@ impl Decoder {
         Self {
             config,
             gate: Box::new(Open),
+            failed_login: None,
             names_users: false,
             is_proven: false,
             state: State::Head(HeadScan::default()),
@@ -119,6 +121,12 @@ impl Decoder {
     /// Sets who may do what; without this call everybody may do everything.
     pub fn set_gate(&mut self, gate: Box<dyn Gate>) {
         self.gate = gate;
+    }
+
+    /// The user that a request with wrong credentials has claimed to be, if there was one since the last call.
+    #[inline]
+    pub fn take_failed_login(&mut self) -> Option<Vec<u8>> {
+        self.failed_login.take()
     }
 
     /// Decodes the beginning of `input`, which starts with the first byte not consumed so far.
@@ -212,6 +220,9 @@ impl Decoder {
             &*self.gate,
             (&mut self.key, &mut self.options),
         );
+        if let (Err(RequestError::Unauthorized), Some(header)) = (&validated, head.authorization) {
+            self.failed_login = Some(self.gate.claimed_name(header));
+        }
         if self.names_users {
             self.options.user = self.gate.name(head.authorization);
         }

@@ -19,6 +19,11 @@ pub trait Gate: Debug + Send {
     fn name(&self, _header: Option<&[u8]>) -> Vec<u8> {
         Vec::new()
     }
+
+    /// The name in credentials that are wrong. It has no part of their password.
+    fn claimed_name(&self, _header: &[u8]) -> Vec<u8> {
+        Vec::new()
+    }
 }
 
 /// Everybody may do everything.
