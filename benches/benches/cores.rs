@@ -62,6 +62,7 @@ fn config(shards: u16, cpus: Vec<usize>) -> Config {
         sentinel_names: Vec::new(),
         snapshots: None,
         parameters: Vec::new(),
+        has_tcp: true,
     }
 }
 

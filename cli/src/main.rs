@@ -242,7 +242,10 @@ fn handle_signals(signals: &mut Signals, shutdown: &Shutdown, mut reload: impl F
 
 /// The status line for a service manager.
 fn status(summary: &Summary) -> String {
-    let mut status = format!("Serving RESP on {}", summary.resp);
+    let mut status = match summary.resp.port() {
+        0 => "Serving on a Unix socket".to_owned(),
+        _ => format!("Serving RESP on {}", summary.resp),
+    };
     if let Some(http) = summary.http {
         status.push_str(&format!(", HTTP on {http}"));
     }
@@ -284,7 +287,7 @@ fn greeting(server: &Server) -> String {
         ("memcached over tls", memcached.tls_port),
     ];
     for (service, port) in services {
-        let Some(port) = port else {
+        let Some(port @ 1..) = port else {
             continue;
         };
         for &address in &summary.addresses {

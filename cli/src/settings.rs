@@ -85,6 +85,9 @@ pub(crate) struct Settings {
     /// Permissions of the Unix sockets in octal, such as 770 [default: set by the umask]
     #[arg(long, value_name = "MODE", env = "FULMAR_UNIX_SOCKET_PERM")]
     unix_socket_perm: Option<Permissions>,
+    /// Open no port, and serve only the Unix sockets
+    #[arg(long, env = "FULMAR_NO_TCP")]
+    no_tcp: bool,
     /// Password that clients must send with AUTH or in the HTTP Authorization header
     #[arg(
         long,

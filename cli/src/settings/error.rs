@@ -34,6 +34,8 @@ pub(crate) enum SettingsError {
     CpuForbidden { cpu: usize, allowed: Vec<usize> },
     #[error("--unix-socket-perm needs --unix-socket or --memcached-unix-socket")]
     NoUnixSocket,
+    #[error("--no-tcp needs a Unix socket, and allows no port and no cluster")]
+    NoTcp,
     #[error("--snapshot-every and --snapshot-max-age need --snapshot-dir")]
     NoSnapshotDirectory,
     #[error("--flash-size and --flash-write-limit need --flash-dir")]

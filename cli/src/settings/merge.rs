@@ -76,6 +76,7 @@ impl Settings {
                 .or(file.pubsub_output_buffer_limit),
             log_format: self.log_format.or(file.log_format),
             log_level: self.log_level.or(file.log_level),
+            no_tcp: self.no_tcp || file.no_tcp,
             cluster: self.cluster || file.cluster,
             cluster_port: self.cluster_port.or(file.cluster_port),
             cluster_client_port: self.cluster_client_port.or(file.cluster_client_port),

@@ -72,7 +72,10 @@ impl Settings {
         if !(1..=DATABASES_COUNT_MAX).contains(&databases) {
             return Err(SettingsError::DatabasesCount(databases));
         }
-        let http_port = settings.http_port.unwrap_or(HTTP_PORT);
+        let http_port = settings
+            .http_port
+            .unwrap_or(if settings.no_tcp { 0 } else { HTTP_PORT });
+        settings.check_no_tcp()?;
         let memory_bytes_max = settings.memory_bytes_max(&granted, shards)?;
         let client_buffer = settings.client_output_buffer_limit;
         let client_buffer = client_buffer.unwrap_or(Size(memory_bytes_max / CLIENT_BUFFER_DIVISOR));
@@ -80,6 +83,7 @@ impl Settings {
         let config = Config {
             bind: settings.bind(),
             port: settings.resp_port(),
+            has_tcp: !settings.no_tcp,
             sentinel_port: settings.sentinel_port.filter(|&port| port != 0),
             sentinel_names: (settings.sentinel_names.clone())
                 .unwrap_or_else(|| vec![SENTINEL_NAME.to_owned()]),
@@ -173,6 +177,25 @@ impl Settings {
             ip => ip,
         };
         Ok(SocketAddr::new(ip, settings.resp_port()))
+    }
+
+    fn check_no_tcp(&self) -> Result<(), SettingsError> {
+        let ports = [
+            self.port,
+            self.http_port,
+            self.memcached_port,
+            self.sentinel_port,
+            self.tls_port,
+            self.tls_http_port,
+            self.tls_memcached_port,
+        ];
+        let wants_port = self.is_cluster() || ports.into_iter().flatten().any(|port| port != 0);
+        let has_socket = self.unix_socket.is_some() || self.memcached_unix_socket.is_some();
+        if self.no_tcp && (wants_port || !has_socket) {
+            Err(SettingsError::NoTcp)
+        } else {
+            Ok(())
+        }
     }
 
     /// The RESP port. As in redis.conf, 0 disables the plaintext port if there is a TLS port.

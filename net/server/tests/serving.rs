@@ -59,6 +59,7 @@ impl Running {
             sentinel_names: Vec::new(),
             snapshots: None,
             parameters: Vec::new(),
+            has_tcp: true,
         };
         change(&mut config);
         Self(Some(Server::start(config).expect("a server on free ports")))

@@ -83,7 +83,35 @@ impl Translation {
                 verdict,
             });
         }
+        translation.shut_other_doors();
         Some(translation)
+    }
+
+    /// By default Fulmar serves HTTP too, and takes port 0 for any free port.
+    fn shut_other_doors(&mut self) {
+        let value_of = |name: &str| {
+            self.0.iter().find_map(|line| match &line.verdict {
+                Verdict::Setting(key, value) if key == name => Some(value.as_str()),
+                _ => None,
+            })
+        };
+        let has_no_port =
+            value_of("port") == Some("0") && matches!(value_of("tls_port"), None | Some("0"));
+        let no_http = (
+            "http_port",
+            "0",
+            "Redis serves no HTTP; remove this line for Fulmar's HTTP API, metrics and probes",
+        );
+        let settings = [
+            Some(no_http),
+            has_no_port.then_some(("no_tcp", "true", "port 0")),
+        ];
+        for (key, value, origin) in settings.into_iter().flatten() {
+            self.0.push(Line {
+                origin: origin.into(),
+                verdict: Verdict::Setting(key.into(), value.into()),
+            });
+        }
     }
 
     fn push(&mut self, line: Line) {
@@ -109,8 +137,7 @@ impl Translation {
             Verdict::NotNeeded(reason) => format!("# {origin}: not needed: {reason}\n"),
             Verdict::Check(advice) => format!("# {origin}: CHECK: {advice}\n"),
         };
-        self.0.iter().map(line).collect::<String>()
-            + "# Fulmar also serves HTTP on port 8379, unless http_port = 0.\n"
+        self.0.iter().map(line).collect()
     }
 }
 
@@ -206,6 +233,8 @@ mod tests {
             ("hz 10", "eviction = \"noeviction\"  # Redis's default"),
             ("appendonly yes", "appendonly: CHECK"),
             ("appendonly no", "appendonly: not needed"),
+            ("port 1", "\nhttp_port = 0 "),
+            ("port 0", "\nno_tcp = true "),
             ("port many", "port: CHECK"),
             ("requirepass \"open", "requirepass: CHECK"),
             ("SENTINEL monitor jobs 10.0.0.1 6379 2", "sentinel_names"),

@@ -1,6 +1,7 @@
 //! Puts a node together from its configuration and from what its host has opened.
 
 pub(crate) mod member;
+mod weak_ports;
 
 use std::sync::Arc;
 
@@ -189,6 +190,10 @@ impl Boot {
             config,
             host,
         });
+        let has_password = !process.access.users().default_user().is_open();
+        for warning in weak_ports::warnings(&process.config, self.ports, has_password) {
+            tracing::warn!("{warning}");
+        }
         process.apply_policies();
         process.apply_parameters();
         Ok(Node::new(process, control))

@@ -109,6 +109,8 @@ pub struct Config {
     pub bind: Bind,
     /// RESP port; 0 lets the kernel choose.
     pub port: u16,
+    /// False if it listens only on Unix sockets.
+    pub has_tcp: bool,
     /// A further port for RESP, at which clients expect a Sentinel.
     pub sentinel_port: Option<u16>,
     /// The names by which they ask for the master.

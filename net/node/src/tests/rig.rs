@@ -207,6 +207,7 @@ fn config(shards: u16, is_member: bool) -> Config {
         parameters: Vec::new(),
         file: None,
         log: None,
+        has_tcp: true,
     }
 }
 

@@ -54,6 +54,9 @@ impl Listeners {
 
     /// Listens on the ports for clients. If the two ports of a protocol are equal, the port is for TLS only.
     pub(super) fn add_for_clients(&mut self, config: &Config) -> Result<Ports, StartError> {
+        if !config.has_tcp {
+            return Ok(Ports::default());
+        }
         let tls = config.tls.as_ref();
         let is_twice = |port: u16, tls: Option<u16>| port != 0 && tls == Some(port);
         let (tls_port, tls_http_port) = tls.map_or((None, None), |tls| (tls.port, tls.http_port));

@@ -89,6 +89,7 @@ impl Running {
             sentinel_names: Vec::new(),
             snapshots: None,
             parameters: Vec::new(),
+            has_tcp: true,
         };
         Self {
             server: Some(Server::start(config).expect("a server on free ports")),

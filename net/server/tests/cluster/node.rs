@@ -124,6 +124,7 @@ pub(crate) fn config(secret: &[u8], join: Vec<SocketAddr>, directory: &Path) -> 
         sentinel_names: Vec::new(),
         snapshots: None,
         parameters: Vec::new(),
+        has_tcp: true,
     }
 }
 

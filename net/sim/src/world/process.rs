@@ -296,6 +296,7 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
         snapshots: setup
             .snapshot_ms
             .map(|every_ms| snapshot_config(setup, every_ms)),
+        has_tcp: true,
     }
 }
 
