@@ -186,9 +186,13 @@ fn items_that_are_read_survive_a_scan_with_s3_fifo() {
         let server = Running::with(|config| {
             config.eviction = eviction;
             config.memory_bytes_max = 8 << 20;
-            config.compression_exempt = vec!["scanned:".into()];
         });
         let mut client = connect(server.resp());
+        exchange(
+            &mut client,
+            &frame(&[b"CONFIG", b"SET", b"compression", b"off"]),
+            b"+OK\r\n",
+        );
         let set_policy =
             |name: &str| frame(&[b"CONFIG", b"SET", b"maxmemory-policy", name.as_bytes()]);
         let mut requests = frame(&[b"CONFIG", b"GET", b"maxmemory-policy"]);
