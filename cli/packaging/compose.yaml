@@ -23,6 +23,8 @@ x-settings: &settings
   FULMAR_JOIN: fulmar:16379
   FULMAR_BOOTSTRAP_EXPECT: "3"
   FULMAR_LAYOUT: ${FULMAR_LAYOUT:-spread}
+  # Set this to "refuse" for the layout "whole".
+  FULMAR_MINORITY: ${FULMAR_MINORITY:-serve}
   FULMAR_SHARDS: "1"
   FULMAR_HTTP_HOSTS: fulmar
   FULMAR_SENTINEL_PORT: "26379"

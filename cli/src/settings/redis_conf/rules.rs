@@ -32,7 +32,7 @@ const SAME: &str = "aclfile bind busy-reply-threshold databases latency-monitor-
 const TO_CHECK: &[(&str, &str)] = &[
     ("include", "join the files, and convert the result"),
     ("appendonly", "there is no log of writes; use replicas, and snapshot_every"),
-    ("replicaof slaveof", "give all nodes cluster = true, layout = \"whole\" and join; they choose their primary"),
+    ("replicaof slaveof", "give all nodes cluster = true, layout = \"whole\", minority = \"refuse\" and join; they choose their primary"),
     ("cluster-enabled", "give all nodes cluster = true and join; they place the slots"),
     ("cluster-port", "in a cluster, set cluster_port"),
     ("availability-zone", "in a cluster, set zone"),

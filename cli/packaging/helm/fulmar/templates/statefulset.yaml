@@ -16,6 +16,9 @@
   "drain_timeout" .Values.drainTimeout
   "cluster_secret_file" "/etc/fulmar/cluster/secret"
 }}
+{{- if eq $settings.layout "whole" }}
+{{- $_ := set $settings "minority" "refuse" }}
+{{- end }}
 {{- $ports := include "fulmar.optionalPorts" . | fromYaml }}
 {{- with $ports.sentinel }}
 {{- $_ := mergeOverwrite $settings (dict "sentinel_port" . "sentinel_names" ($.Values.sentinel.names | default "mymaster")) }}
