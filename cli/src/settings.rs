@@ -234,7 +234,8 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_EVERY")]
     snapshot_every: Option<u32>,
     /// After a crash, load the snapshot only if it is younger than this, since it brings back keys that were deleted
-    /// later; 0 means never [default: 300 plus --snapshot-every, but any age for keys that may not be evicted]
+    /// later; 0 means never [default: 300 plus --snapshot-every plus twice the time of saving, but any age for keys that
+    /// may not be evicted]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_MAX_AGE")]
     snapshot_max_age: Option<u32>,
     /// Sample keys and requests for PREFIXES and the live page [default: yes]
@@ -352,9 +353,12 @@ pub(crate) struct Settings {
     /// Failure domain of this node, such as a rack; copies are spread across zones
     #[arg(long, value_name = "NAME", env = "FULMAR_ZONE")]
     zone: Option<String>,
-    /// This node's share of the keys, relative to other nodes [default: 1]
+    /// This node's share of the keys, relative to other nodes; while all are equal, their memory decides [default: 1]
     #[arg(long, value_name = "N", env = "FULMAR_WEIGHT")]
     weight: Option<u16>,
+    /// Hold no keys: only vote and forward commands, as the small third machine of a cluster; needs --join
+    #[arg(long, env = "FULMAR_VOTE_ONLY")]
+    vote_only: bool,
     /// Directory for the node's identity and votes; cached data is never stored there [default: fulmar-PORT]
     #[arg(long, value_name = "DIR", env = "FULMAR_NODE_DIR")]
     #[serde(serialize_with = "file::path_text")]

@@ -37,6 +37,8 @@ pub enum Loss {
     Stub,
     /// Only a follower's copy of such a string, until that is read.
     Copy,
+    /// A value that another node has deleted or replaced, in a write that was discarded.
+    Invalidated,
 }
 
 /// The work since the last call.
@@ -65,12 +67,12 @@ pub(crate) fn report_eviction(item: impl FnOnce() -> Evicted) {
     }
 }
 
-/// Reports a [`Loss::Copy`].
+/// Reports a loss that the engine does not decide.
 #[inline]
-pub fn report_lost_copy(key: &[u8]) {
+pub fn report_loss(key: &[u8], loss: Loss) {
     report_eviction(|| Evicted {
         key: key.to_vec(),
         has_deadline: true,
-        loss: Loss::Copy,
+        loss,
     });
 }

@@ -24,9 +24,9 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "The loss of a zone would cost data"}
       - alert: FulmarDataLost
-        expr: increase(fulmar_cluster_lost_ranges_total[10m]) > 0 or increase(fulmar_cluster_writes_behind_total[10m]) > 0 or increase(fulmar_cluster_writes_given_up_total[10m]) > 0
+        expr: increase(fulmar_cluster_lost_ranges_total[10m]) > 0 or increase(fulmar_cluster_writes_behind_total[10m]) > 0 or increase(fulmar_cluster_writes_given_up_total[10m]) > 0 or increase(fulmar_cluster_rolled_back_ranges_total[10m]) > 0 or increase(fulmar_cluster_unmerged_keys_total[10m]) > 0
         labels: {severity: critical}
-        annotations: {summary: "A failover has lost data at {{ $labels.instance }}"}
+        annotations: {summary: "A failover, partition or crash has lost data at {{ $labels.instance }}"}
       - alert: FulmarSnapshotFailed
         expr: increase(fulmar_snapshot_failures_total[1h]) > 0
         labels: {severity: warning}

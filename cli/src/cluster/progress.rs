@@ -171,7 +171,11 @@ pub(super) fn watch_moves(mut node: Node, is_cancelled: bool) -> Result<Ending, 
 
 /// Sends CLUSTER ADOPT. The node must be the founder of the branch.
 pub(super) fn adopt(mut node: Node) -> Result<Ending, NodeError> {
-    if node.status()?.refuses_writes {
+    let status = node.status()?;
+    let heard_count = status.members.iter().filter(|member| member.heard).count();
+    if status.refuses_writes
+        || status.branch_founder.is_none() && 2 * heard_count <= status.members.len()
+    {
         node = found_branch(node)?;
     }
     let status = node.status()?;
@@ -187,7 +191,7 @@ pub(super) fn adopt(mut node: Node) -> Result<Ending, NodeError> {
     Ok(Ending::Well)
 }
 
-/// Makes the nodes of a side with `--minority refuse` form a branch, and returns its founder.
+/// Makes a side form a branch although it has `--minority refuse` or lacks the data, and returns the founder.
 fn found_branch(mut node: Node) -> Result<Node, NodeError> {
     let members = node
         .status()?

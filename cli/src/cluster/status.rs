@@ -30,12 +30,23 @@ pub(super) struct Status {
     pub(super) format_level: Option<u8>,
     pub(super) layout: Option<String>,
     pub(super) sole_primary: Option<String>,
-    #[serde(default)]
-    pub(super) inexact_failovers: u64,
-    #[serde(default)]
-    pub(super) writes_behind: u64,
+    #[serde(flatten)]
+    events: Events,
     #[serde(default)]
     pub(super) detours: Vec<Detour>,
+}
+
+/// What failures have cost, as far as one node knows.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Events {
+    inexact_failovers: u64,
+    writes_behind: u64,
+    writes_given_up: u64,
+    rolled_back_ranges: u64,
+    invalidated_keys: u64,
+    merged_keys: u64,
+    unmerged_keys: u64,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -52,6 +63,8 @@ pub(super) struct Member {
     pub(super) replica_port: u16,
     pub(super) zone: String,
     pub(super) weight: u16,
+    /// 0 if it only votes.
+    pub(super) memory_mib: Option<u32>,
     pub(super) primaries: usize,
     pub(super) replicas: usize,
     pub(super) learners: usize,
@@ -103,6 +116,7 @@ impl Member {
         match (self.heard, self.ready) {
             (false, _) => "silent",
             (true, false) => "filling",
+            (true, true) if self.memory_mib == Some(0) => "votes",
             (true, true) => "ready",
         }
     }
@@ -198,19 +212,7 @@ fn write_all(
         "lost:     {} ranges, by decisions of this node",
         status.lost_ranges
     )?;
-    if status.writes_behind > 0 {
-        writeln!(
-            out,
-            "behind:   failovers promoted copies on this node that lacked at least {} writes",
-            status.writes_behind
-        )?;
-    }
-    if let count @ 1.. = status.inexact_failovers {
-        writeln!(
-            out,
-            "inexact:  this node took over {count} times before it had caught up, and may have parts of transactions"
-        )?;
-    }
+    write_events(&status.events, out)?;
     if let Some(level) = status
         .format_level
         .filter(|&level| level < FormatLevel::NEWEST.number())
@@ -256,6 +258,41 @@ fn write_all(
     Ok(())
 }
 
+fn write_events(events: &Events, out: &mut String) -> std::fmt::Result {
+    let lines = [
+        (
+            events.writes_behind,
+            "behind:   failovers promoted copies on this node that lacked at least {} writes",
+        ),
+        (
+            events.inexact_failovers,
+            "inexact:  this node took over {} times before it had caught up, and may have parts of transactions",
+        ),
+        (
+            events.writes_given_up,
+            "given up: {} writes that this node had confirmed",
+        ),
+        (
+            events.invalidated_keys,
+            "dropped:  {} cached values that discarded writes had deleted or replaced",
+        ),
+        (
+            events.rolled_back_ranges,
+            "older:    {} ranges went on here from older or incomplete copies",
+        ),
+        (
+            events.merged_keys,
+            "merged:   {} keys that returning nodes have brought back",
+        ),
+        (
+            events.unmerged_keys,
+            "unmerged: {} keys that this node could not bring back; see its log",
+        ),
+    ];
+    let mut lines = lines.into_iter().filter(|&(count, _)| count > 0);
+    lines.try_for_each(|(count, text)| writeln!(out, "{}", text.replace("{}", &count.to_string())))
+}
+
 /// One line about moves.
 pub(super) fn moves(moves: &Moves) -> String {
     let mut text = if moves.to_fill == 0 && moves.to_hand_over == 0 && moves.filling == 0 {
@@ -287,6 +324,7 @@ pub(super) mod tests {
             replica_port: port + 1,
             zone: String::new(),
             weight: 1,
+            memory_mib: None,
             primaries: 1_024,
             replicas: 1_024,
             learners: 0,
@@ -307,7 +345,7 @@ pub(super) mod tests {
             replicas_wanted: 1,
             layout: None,
             sole_primary: None,
-            inexact_failovers: 0,
+            events: super::Events::default(),
             refuses_writes: false,
             members: vec![member("a", 7_000), member("b", 7_010)],
             moves: Moves {
@@ -325,7 +363,6 @@ pub(super) mod tests {
             ready: true,
             waiting_for: None,
             format_level: None,
-            writes_behind: 0,
             lag: Vec::new(),
             detours: Vec::new(),
         }

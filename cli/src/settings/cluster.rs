@@ -54,6 +54,8 @@ pub(crate) enum ClusterSettingsError {
     Zone(String),
     #[error("--weight {0}: must be from 1 to 65535")]
     Weight(u16),
+    #[error("--vote-only needs --join, and --format-level 4 or higher")]
+    VoteOnly,
     #[error("cannot read the secret {path}: {error}{advice}", path = path.display(), advice = access_advice(path, error))]
     Secret { path: PathBuf, error: io::Error },
 }
@@ -113,6 +115,14 @@ impl Settings {
         if weight == 0 {
             return Err(ClusterSettingsError::Weight(weight));
         }
+        if self.vote_only
+            && (join.is_empty()
+                || self
+                    .format_level
+                    .is_some_and(|level| level < FormatLevel::MEMORY.number()))
+        {
+            return Err(ClusterSettingsError::VoteOnly);
+        }
         let zone = self.zone.clone().unwrap_or_default();
         let directory = self.node_dir.clone();
         Ok(Some(ClusterConfig {
@@ -127,6 +137,7 @@ impl Settings {
             layout,
             zone: Zone::new(&zone).map_err(|_| ClusterSettingsError::Zone(zone))?,
             weight,
+            is_vote_only: self.vote_only,
             directory: directory.unwrap_or_else(|| format!("fulmar-{resp_port}").into()),
             minority: match self.minority {
                 None | Some(MinorityMode::Serve) => Minority::Serve,
@@ -165,6 +176,7 @@ impl Settings {
             ("--announce", self.announce.is_some()),
             ("--zone", self.zone.is_some()),
             ("--weight", self.weight.is_some()),
+            ("--vote-only", self.vote_only),
             ("--node-dir", self.node_dir.is_some()),
             ("--minority", self.minority.is_some()),
             ("--unanswered-writes", self.unanswered_writes.is_some()),

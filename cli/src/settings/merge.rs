@@ -88,6 +88,7 @@ impl Settings {
             announce: self.announce.or(file.announce),
             zone: self.zone.or(file.zone),
             weight: self.weight.or(file.weight),
+            vote_only: self.vote_only || file.vote_only,
             node_dir: self.node_dir.or(file.node_dir),
             minority: self.minority.or(file.minority),
             unanswered_writes: self.unanswered_writes.or(file.unanswered_writes),

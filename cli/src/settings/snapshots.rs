@@ -6,9 +6,6 @@ use fulmar_server::SnapshotConfig;
 
 use super::{Settings, SettingsError};
 
-/// By default a snapshot is loaded after a crash if the next one was due at most this long ago.
-const GRACE_SECONDS: u32 = 300;
-
 impl Settings {
     /// An empty directory name turns them off.
     pub(super) fn snapshot_config(&self) -> Result<Option<SnapshotConfig>, SettingsError> {
@@ -25,10 +22,10 @@ impl Settings {
             // Backup scripts ask for it by CONFIG GET, from another working directory.
             directory: std::path::absolute(directory).unwrap_or_else(|_| directory.clone()),
             every: (every > 0).then(|| seconds(every)),
-            loads_protected_keys: self.snapshot_max_age.is_none(),
-            age_max: seconds(
-                (self.snapshot_max_age).unwrap_or_else(|| every.saturating_add(GRACE_SECONDS)),
-            ),
+            has_default_age: self.snapshot_max_age.is_none(),
+            age_max: self
+                .snapshot_max_age
+                .map_or_else(|| seconds(every) + SnapshotConfig::GRACE, seconds),
         }))
     }
 }

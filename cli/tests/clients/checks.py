@@ -37,7 +37,7 @@ class Check:
     @property
     def is_of_cluster(self):
         """Whether it starts a cluster, going by its name."""
-        return "cluster" in self.name or "nodes" in self.name
+        return any(word in self.name for word in ("cluster", "nodes", "returning."))
 
     def wants(self, configuration, redis):
         """Whether it runs in this configuration of this server."""

@@ -35,6 +35,8 @@ GIVEN = set()
 NAMESPACE_PORT = 7000
 SECRET = "what-the-nodes-know"
 REDIS_NODE_TIMEOUT_MS = 500
+# For checks that count lost writes. Evictable keys become misses when a deposed primary returns that had written them.
+PROTECTED = {"eviction": "noeviction"}
 NO_ANSWER = (OSError, Closed, CheckFailed)
 
 

@@ -12,7 +12,7 @@ import sys
 import time
 
 from checks import check
-from cluster import Cluster, slot_of
+from cluster import PROTECTED, Cluster, slot_of
 from cluster_data import require_all, write_all
 from cluster_load import Load, keys_of_ranges, percentile
 from cluster_network import Network
@@ -131,7 +131,7 @@ def cut_off_under_load(context):
     """Like killed_under_load, but the node is isolated; it returns to a cluster that has moved on without it."""
     rounds, generator = 50 if context.long else 1, random.Random(context.seed)
     network = Network()
-    with Cluster(context, 5, network=network) as cluster:
+    with Cluster(context, 5, network=network, **PROTECTED) as cluster:
         done = []
         for number in range(rounds):
             plain = number % 2 == 1 and not context.is_redis

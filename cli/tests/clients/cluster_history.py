@@ -28,7 +28,7 @@ import sys
 import time
 
 from checks import check
-from cluster import NO_ANSWER, Cluster
+from cluster import NO_ANSWER, PROTECTED, Cluster
 from cluster_network import Network
 from harness import CheckFailed, require, wait_until
 from history_clients import Recorder
@@ -223,7 +223,7 @@ def rounds_of(context, network, seed, totals, faults):
     network.heal()
     network.count = 0  # the namespaces are used again
     # Copies of hot keys may be stale by design.
-    with Cluster(context, 5, network=network, start=False, log_format="json", hot_copy_ms=0, **flags) as cluster:
+    with Cluster(context, 5, network=network, start=False, log_format="json", hot_copy_ms=0, **PROTECTED, **flags) as cluster:
         # Without --join the first node founds the cluster at once.
         first = cluster.nodes[0]
         cluster.flags["bootstrap_expect"] = first.flags["join"] = None

@@ -180,7 +180,7 @@ def a_write_costs_what_it_changed(context):
             writes.require_confirmed()
         writes.require_intact()
         levels = [node.status().get("format_level") for node in cluster.nodes]
-        require(levels == [3, 3, 3], f"a new cluster has the format levels {levels}")
+        require(levels == [4, 4, 4], f"a new cluster has the format levels {levels}")
 
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)

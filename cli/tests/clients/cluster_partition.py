@@ -12,7 +12,7 @@ import sys
 import time
 
 from checks import check
-from cluster import Cluster, slot_of
+from cluster import PROTECTED, Cluster, slot_of
 from cluster_data import is_error, read_all, value_of, write_all
 from cluster_load import Load
 from cluster_network import Network
@@ -58,7 +58,7 @@ def split_and_heal(context, minority_mode):
     network = Network()
     # Two nodes never hold all three copies of a range, so returning nodes need no full sync.
     with Cluster(context, 5, network=network, minority=minority_mode, rebuild_delay=60,
-                 replicas=2) as cluster:
+                 replicas=2, **PROTECTED) as cluster:
         few = generator.sample(cluster.nodes, 2)
         many = [node for node in cluster.nodes if node not in few]
         base = keys_of(cluster, few, 200, b"base")
@@ -155,7 +155,7 @@ def one_way(context):
     """A node loses its outgoing, or its incoming, cluster traffic: its ranges stay served, and copies converge."""
     seconds, generator = 20 if context.long else 4, random.Random(context.seed)
     network = Network()
-    with Cluster(context, 5, network=network, minority="refuse") as cluster:
+    with Cluster(context, 5, network=network, minority="refuse", **PROTECTED) as cluster:
         for way in ("mute", "deaf"):
             victim = generator.choice(cluster.owners())
             rest = [node for node in cluster.nodes if node is not victim]
@@ -280,7 +280,7 @@ def what_a_deaf_node_asked_for(context):
     """A node that receives nothing from the others executes locally the writes it could not forward. After
     the heal, none of them overwrites a newer value."""
     network, rounds = Network(), 20 if context.long else 5
-    with Cluster(context, 5, network=network) as cluster:
+    with Cluster(context, 5, network=network, **PROTECTED) as cluster:
         deaf, other = cluster.nodes[2], cluster.nodes[0]
         for number in range(rounds):
             cluster.wait_ready(20)

@@ -10,7 +10,7 @@ import sys
 import time
 
 from checks import check
-from cluster import Cluster, slot_of
+from cluster import PROTECTED, Cluster, slot_of
 from cluster_data import is_error, read_all
 from cluster_load import Load
 from harness import Skip, require, wait_until
@@ -141,7 +141,7 @@ def copies_keep_deadlines(context):
 def long_pauses(context):
     """10 and 60 s (short form: 4 s): a failover, and no stale reply after waking."""
     generator = random.Random(context.seed)
-    with Cluster(context, 3) as cluster:
+    with Cluster(context, 3, **PROTECTED) as cluster:
         for seconds in (10, 60) if context.long else (4,):
             pause_once(context, cluster, generator, seconds, True)
 

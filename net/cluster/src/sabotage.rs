@@ -67,6 +67,12 @@ pub enum Bug {
     HidesLackOfRoom,
     /// One application's flood evicts another's keys.
     IgnoresMinimums,
+    /// A value that a cut-off node has deleted or replaced comes back.
+    ForgetsInvalidations,
+    /// A range that went on empty stays so when a node returns with its keys.
+    IgnoresLateCopies,
+    /// A cut-off standby makes itself the primary.
+    LeadsWithoutData,
 }
 
 thread_local! {

@@ -4,6 +4,8 @@
 //! key or its {hash tag} --CRC16/XMODEM mod 16384--> slot --/ 8--> range
 //! ```
 
+use std::sync::LazyLock;
+
 use crc::{CRC_16_XMODEM, Crc, Table};
 
 /// Number of hash slots, fixed by the Redis Cluster specification.
@@ -47,7 +49,27 @@ impl Slot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Range(u16);
 
+/// A key of each range.
+static KEYS: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let (mut keys, mut missing_count) = (vec![String::new(); RANGES_COUNT.into()], RANGES_COUNT);
+    for key in (0_u32..).map(|number| format!("fulmar:range:{number}")) {
+        let place = &mut keys[usize::from(Range::of(key.as_bytes()).index())];
+        if place.is_empty() {
+            (*place, missing_count) = (key, missing_count - 1);
+        }
+        if missing_count == 0 {
+            break;
+        }
+    }
+    keys
+});
+
 impl Range {
+    /// One of its keys, which no client is likely to use.
+    pub fn any_key(self) -> &'static str {
+        &KEYS[usize::from(self.index())]
+    }
+
     /// The range of `key`.
     #[inline]
     pub fn of(key: &[u8]) -> Self {

@@ -155,6 +155,11 @@ impl Node {
             .map_or(0, |shared| shared.admin.status().inexact_failovers)
     }
 
+    /// How many merges it has yet to send.
+    pub fn merges_count(&self) -> u64 {
+        self.process.merges_count()
+    }
+
     /// Takes a shard's token, unless a core has it. No core can use the shard until the result is dropped.
     pub fn take_shard(&self, index: ShardIndex) -> Option<TakenShard<'_>> {
         let mut tokens = Tokens::new(&self.process.shards);

@@ -28,6 +28,7 @@ mod locks;
 mod memcached_counts;
 mod memory;
 mod now;
+mod patterns;
 mod prefetch;
 mod random;
 mod receipts;
@@ -72,6 +73,7 @@ pub use memory::{
     share_reserve_bytes,
 };
 pub use now::Now;
+pub use patterns::Patterns;
 pub use prefetch::{PREFETCH_KEYS_MAX, PrefetchBatch};
 pub use random::Random;
 pub use replica::{Labels, ShardStore, WHOLE_DATABASES_COUNT};

@@ -148,6 +148,7 @@ mod tests {
             cores: 1,
             weight: 1,
             zone: Zone::default(),
+            memory_mib: None,
         };
         let mut parts = Topology::founded(ClusterId(1), member(1), 1).to_parts();
         parts.members.push(member(2));

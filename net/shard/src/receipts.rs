@@ -40,12 +40,6 @@ impl Shard {
         }
     }
 
-    /// Lets the copies from its snapshot become primaries. Their writes have no receipts.
-    pub fn trust_restored(&mut self, now: Now) {
-        self.replicate(now, |replication, _| replication.trust_restored());
-        self.note_missing_receipts(now);
-    }
-
     pub(crate) fn note_missing_receipts(&mut self, now: Now) {
         if !self.cache.is_empty() {
             self.receipts.forget_until(now.cluster_time());

@@ -6,6 +6,8 @@
 mod absent_keys;
 mod fetches;
 mod held_writes;
+mod intent;
+mod merge;
 mod names;
 mod old_values;
 mod pieces;
@@ -17,12 +19,13 @@ use fulmar_cluster::replication::{LogOffset, Replication, Stamp};
 use fulmar_cluster::{Range, Time};
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
 use fulmar_engine::{Cache, Item, Key, KeyHasher};
+use intent::{Hints, Intent};
 use old_values::OldValues;
 use pieces::Arriving;
 use pins::Pins;
 use std::cell::RefCell;
 
-use crate::{Change, Effect, Now, Shard};
+use crate::{Change, Charge, Effect, Now, Shard};
 
 pub(crate) use held_writes::HeldWrites;
 use names::Names;
@@ -39,6 +42,10 @@ pub(crate) struct Replica {
     pub(crate) replication: Replication,
     hasher: KeyHasher,
     pub(crate) labels: Labels,
+    /// Those that it had before its late copies got their present primary.
+    pub(crate) former_labels: Labels,
+    merge_charge: Option<Charge>,
+    hints: Hints,
     /// Long values that are arriving, by the number of their stage.
     stages: Vec<Option<Arriving>>,
     pins: Pins,
@@ -68,14 +75,18 @@ impl Replica {
     #[inline(always)]
     pub(crate) fn log(&mut self, change: Change<'_>, cache: &mut Cache, now: Now) {
         match change {
-            Change::Key(key, _, effect) => self.log_write(cache, key, effect, now),
-            Change::Flush(database) => self
-                .replication
-                .log_flush(database.map(|one| self.labels.of(one)), now.cluster_time()),
+            Change::Key(key, cause, effect) => {
+                self.log_write(cache, key, (effect, Intent::of(cause)), now);
+            }
+            Change::Flush(database) => {
+                self.track_flush(database);
+                self.replication
+                    .log_flush(database.map(|one| self.labels.of(one)), now.cluster_time());
+            }
             Change::Swap(both) => self.log_swap(both, now),
             Change::Boundary => {
                 self.replication.begin_command();
-                self.command_bytes = 0;
+                (self.command_bytes, self.hints.is_next_building) = (0, false);
                 self.old_values.transaction_at = Some(self.replication.log_head());
             }
             Change::Range(range) => self.absent_keys.forget_range(range.index()),
@@ -85,14 +96,36 @@ impl Replica {
 
     /// Not inlined, since it would make the code of every write larger, and a single node does not need it.
     #[inline(never)]
-    fn log_write(&mut self, cache: &mut Cache, key: &Key<'_>, effect: Effect<'_>, now: Now) {
-        let (range, bytes, time) = (range_of(key), &*self.names().of(key), now.cluster_time());
+    fn log_write(
+        &mut self,
+        cache: &mut Cache,
+        key: &Key<'_>,
+        (effect, intent): (Effect<'_>, Intent),
+        now: Now,
+    ) {
+        let invalidates = self.track_write(key, intent, now);
         self.last_logged = Some(key.hash());
         if !matches!(effect, Effect::Missing) {
             self.absent_keys.forget(key);
         }
         if let Some(held) = &mut self.held {
+            held.invalidated.extend(invalidates.then(|| key.hash()));
             return held.push(key, effect, self.replication.effect_bytes_max(), cache);
+        }
+        self.append(cache, key, (effect, invalidates), now);
+    }
+
+    #[inline(always)]
+    fn append(
+        &mut self,
+        cache: &mut Cache,
+        key: &Key<'_>,
+        (effect, invalidates): (Effect<'_>, bool),
+        now: Now,
+    ) {
+        let (range, bytes, time) = (range_of(key), &*self.names().of(key), now.cluster_time());
+        if !invalidates && self.replication.is_primary(range) {
+            self.replication.spare_other_copies();
         }
         let stamp = match effect {
             Effect::Deleted | Effect::Missing => {
@@ -141,6 +174,9 @@ impl Shard {
             replication,
             hasher,
             labels: Labels::default(),
+            former_labels: Labels::default(),
+            merge_charge: None,
+            hints: Hints::default(),
             stages: Vec::new(),
             pins: Pins::default(),
             held: None,
@@ -180,6 +216,7 @@ impl Shard {
             stages,
             pins,
             old_values,
+            former_labels,
             ..
         } = replica.as_deref_mut()?;
         let mut store = ShardStore {
@@ -192,6 +229,8 @@ impl Shard {
             receipts,
             hasher: *hasher,
             names,
+            former_labels: *former_labels,
+            value_bytes_max: self.value_bytes_max,
             time: now.time,
             late_ms: 0,
             wishes: RefCell::default(),
@@ -236,10 +275,16 @@ impl Shard {
     pub fn end_write(&mut self, key: &Key<'_>, now: Now) {
         if let Some(replica) = &mut self.replica
             && replica.last_logged.take() != Some(key.hash())
-            && self.cache.peek_any(key, now.time).is_none()
         {
-            replica.log_write(&mut self.cache, key, Effect::Missing, now);
-            replica.last_logged = None;
+            if self.cache.peek_any(key, now.time).is_none() {
+                replica.log_write(
+                    &mut self.cache,
+                    key,
+                    (Effect::Missing, Intent::FindsNothing),
+                    now,
+                );
+            }
+            (replica.last_logged, replica.hints.is_next_building) = (None, false);
         }
     }
 

@@ -1,20 +1,15 @@
 //! Statistics of a shard's replication, or their sum over several shards.
 
 use fulmar_cluster::NodeId;
+use fulmar_cluster::replication::Counts;
 
 use crate::{Now, Shard};
 
 /// Counts of events, and how far followers are behind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicationStats {
-    /// Full syncs begun.
-    pub full_syncs: u64,
-    /// Keys that this node wrote as a primary and that another primary's values replaced.
-    pub divergent_keys: u64,
-    /// Batches of other nodes that were refused because of a newer topology.
-    pub refused_batches: u64,
-    /// Writes that copies knew they lacked when they were promoted.
-    pub writes_behind: u64,
+    /// Events since the start.
+    pub counts: Counts,
     /// The nodes that follow ranges of this one.
     pub followers: Vec<FollowerLag>,
 }
@@ -41,10 +36,7 @@ pub struct FollowerLag {
 impl ReplicationStats {
     /// Adds the statistics of another shard of the node.
     pub fn add(&mut self, other: &Self) {
-        self.full_syncs += other.full_syncs;
-        self.divergent_keys += other.divergent_keys;
-        self.refused_batches += other.refused_batches;
-        self.writes_behind += other.writes_behind;
+        self.counts += other.counts;
         other.followers.iter().for_each(|lag| self.add_lag(lag));
     }
 
@@ -74,12 +66,8 @@ impl Shard {
         let Some(replication) = self.replication() else {
             return ReplicationStats::default();
         };
-        let counts = replication.counts();
         let mut stats = ReplicationStats {
-            full_syncs: counts.full_syncs,
-            divergent_keys: counts.divergent_keys,
-            refused_batches: counts.refused_batches,
-            writes_behind: counts.writes_behind,
+            counts: replication.counts(),
             followers: Vec::new(),
         };
         for lag in replication.lags(now.cluster_time()) {
@@ -101,7 +89,7 @@ impl Shard {
 mod tests {
     use fulmar_cluster::NodeId;
 
-    use super::{FollowerLag, ReplicationStats};
+    use super::{Counts, FollowerLag, ReplicationStats};
 
     #[test]
     fn followers_are_summed_by_node() {
@@ -115,16 +103,22 @@ mod tests {
             ms,
         };
         let stats = |followers| ReplicationStats {
-            full_syncs: 1,
-            divergent_keys: 2,
-            refused_batches: 3,
-            writes_behind: 0,
+            counts: Counts {
+                full_syncs: 1,
+                divergent_keys: 2,
+                refused_batches: 3,
+                ..Counts::default()
+            },
             followers,
         };
         let mut sum = stats(vec![lag(1, 5, 40, true), lag(2, 0, 0, true)]);
         sum.add(&stats(vec![lag(2, 7, 9, false), lag(3, 1, 1, true)]));
         assert_eq!(
-            (sum.full_syncs, sum.divergent_keys, sum.refused_batches),
+            (
+                sum.counts.full_syncs,
+                sum.counts.divergent_keys,
+                sum.counts.refused_batches
+            ),
             (2, 4, 6)
         );
         let second = FollowerLag {

@@ -65,7 +65,7 @@ pub struct Shard {
     /// When the pause began.
     writes_paused_since: Time,
     index: ShardIndex,
-    value_bytes_max: usize,
+    pub(crate) value_bytes_max: usize,
     pub(crate) random: Random,
     scratch: Vec<u8>,
     /// The memory of its node; `None` if its engine's limit is all.
@@ -375,6 +375,7 @@ impl Shard {
             .for_each(|replica| replica.absent_keys.tick(now.time));
         self.receipts.expire(now.cluster_time());
         self.charge_receipts();
+        self.charge_merges();
         self.pass_turns(now);
         self.consumers.refresh();
         self.hot_keys.advance(now.time);

@@ -88,7 +88,7 @@ def a_value_that_is_too_large_displaces_nothing(context):
 @check(timeout=100, **ONCE)
 def a_cluster_gives_up_replicas_first(context):
     """Each node has room for its primaries at first, and then for only a part of them."""
-    with Cluster(context, 2, start=False, eviction="noeviction") as cluster:
+    with Cluster(context, 2, start=False, eviction="noeviction", compression="off") as cluster:
         start_with_snapshots(cluster)
         first = cluster.nodes[0]
         with first.connect() as link:
@@ -114,7 +114,7 @@ def a_cluster_says_that_replicas_do_not_fit(context):
         with cluster.nodes[0].connect() as link:
             send_all(link, (("SETRANGE", number, 10_000, "x") for number in range(6_000)))
         small = cluster.make_node()
-        small.flags["max_memory"] = "24MiB"
+        small.flags |= {"max_memory": "24MiB", "weight": 2}
         small.start()
         wait_until(lambda: small.log_lines("waiting for memory"), 30, "the log says it")
         require("memory" in (ready := str(small.http("/-/readyz"))), ready)

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::timing::SEAL_MS;
-use super::{Coordinator, Event, SealedPosition};
+use super::{Coordinator, Event};
 use crate::decision::{Ballot, Vote};
 use crate::message::{Accused, Message, Position};
-use crate::{Incarnation, NodeId, Range, Time, Topology};
+use crate::{FormatLevel, Incarnation, NodeId, Range, Time, Topology};
 
 /// The vote, and what it obliges this node to.
 #[derive(Debug)]
@@ -193,11 +193,15 @@ impl Coordinator {
 
     /// The ranges of these primaries of which this node holds a copy, by the topology.
     fn ranges_of(&self, nodes: &BTreeSet<NodeId>) -> Vec<Range> {
-        let Some(topology) = self.decided.as_ref().filter(|_| self.is_current()) else {
+        let Some(topology) = self.decided.as_ref().filter(|_| !nodes.is_empty()) else {
             return Vec::new();
         };
-        if nodes.is_empty() {
-            return Vec::new();
+        // Only the cores know what a restarted node has, from its snapshot or from a branch.
+        if !self.is_current() {
+            let has_any = self.restart.has_restored || self.branch.is_some();
+            return Range::all()
+                .filter(|_| has_any && topology.format_level() >= FormatLevel::MERGES)
+                .collect();
         }
         let is_in_branch = |range| {
             let branch = self.branch.as_ref();
@@ -236,15 +240,12 @@ impl Coordinator {
         }
     }
 
-    pub(super) fn receive_sealed(&mut self, serial: u64, sealed: &[SealedPosition]) {
+    pub(super) fn receive_sealed(&mut self, serial: u64, sealed: &[Position]) {
         let branch = self.branch.as_ref();
-        let position = |sealed: &SealedPosition| Position {
-            range: sealed.range,
-            term: sealed.term,
-            seq: sealed.seq,
-            is_complete: sealed.is_complete,
-            is_branch_primary: branch
-                .is_some_and(|branch| branch.copies(sealed.range).primary == self.me),
+        let position = |sealed: &Position| Position {
+            is_branch_primary: sealed.is_branch_primary
+                || branch.is_some_and(|branch| branch.copies(sealed.range).primary == self.me),
+            ..*sealed
         };
         let positions: Vec<Position> = sealed.iter().map(position).collect();
         if let Some(promise) = &mut self.acceptor.promise

@@ -9,7 +9,8 @@
 //! ```
 //! Ranges whose primary is on this side stay where they are. The others get a new primary, which only those
 //! follow that answered: a node that is late may have more than the new primary, and keeps its copy as it is.
-//! After a restart of all, nodes that find no quorum and no member with data found a branch among themselves, empty.
+//! After a restart of all, nodes that find no quorum and no member with data found a branch among themselves, from their
+//! snapshots. In the layout `whole` a side without a complete copy founds none, unless an operator asks for it.
 //! A branch has the epoch of the topology that it grew from, and no acknowledgement in it counts for WAIT.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,7 @@ use super::{Coordinator, Event, Minority};
 use crate::decision::{Change, successor};
 use crate::message::{Envelope, Message, Position};
 use crate::topology::Branch;
-use crate::{ClusterId, Epoch, Member, NodeId, Time, Topology};
+use crate::{Bug, ClusterId, Epoch, Member, NodeId, Time, Topology};
 
 /// What a node remembers of its branches.
 #[derive(Debug, Default)]
@@ -32,6 +33,8 @@ pub(super) struct Branches {
     not_before: Time,
     /// The ranges that had no whole copy on that side. They are lost if the branch is adopted.
     missing_ranges: u32,
+    /// It was to found one in this epoch, but its side lacked the keys.
+    pub(super) lacks_data: bool,
     adopted: Option<Adopted>,
     /// Until then an operator overrules [`Minority::Refuse`].
     allowed_until: Time,
@@ -56,7 +59,7 @@ pub(super) struct Gathering {
 
 impl Branches {
     pub(super) fn handle_topology(&mut self) {
-        (self.count, self.allowed_until) = (0, Time(0));
+        (self.count, self.allowed_until, self.lacks_data) = (0, Time(0), false);
         self.side.clear();
     }
 }
@@ -111,7 +114,7 @@ impl Coordinator {
             && !topology.is_quorum(|id| self.is_presumed_alive(id))
     }
 
-    /// A node that has restarted has nothing to serve, so it first waits for the others, and leaves the branch to
+    /// A node that has restarted has only old data, so it first waits for the others, and leaves the branch to
     /// members that have their data.
     fn may_found(&self, topology: &Topology) -> bool {
         let has_data = |member: &Member| self.is_heard(member.id) && !self.has_restarted(member);
@@ -203,14 +206,24 @@ impl Coordinator {
     fn found_branch(&mut self, topology: &Topology, gathering: &Gathering) {
         let members = topology.members().iter().map(|member| member.id);
         let side = gathering.side.iter().filter(|_| !self.is_current());
+        let restarted = Vec::from_iter(side.filter_map(|&id| self.restarted(id).cloned()));
         let change = Change {
             removed: members.filter(|id| !gathering.side.contains(id)).collect(),
-            restarted: side.filter_map(|&id| self.restarted(id).cloned()).collect(),
+            restored: self.restored_by(&restarted),
+            restarted,
             ..Change::default()
         };
         let answers = gathering.answers.iter();
         let positions = answers.flat_map(|(&node, all)| all.iter().map(move |p| (node, p)));
         let outcome = successor(topology, &change, positions);
+        self.branches.lacks_data = topology.is_whole() && outcome.lost_ranges > 0
+            || outcome.topology.members().iter().all(Member::is_vote_only);
+        if self.branches.lacks_data
+            && self.now >= self.branches.allowed_until
+            && !Bug::LeadsWithoutData.is_on()
+        {
+            return;
+        }
         let mut parts = outcome.topology.to_parts();
         parts.epoch = topology.epoch();
         let present = |old: &Member| outcome.topology.member(old.id).unwrap_or(old).clone();

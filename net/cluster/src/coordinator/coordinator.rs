@@ -14,9 +14,9 @@ use super::proposal::ProposalSchedule;
 use super::requests::Requests;
 use super::restart::Restart;
 use super::timing::{GATHERED_MS, PAUSE_MS, QUORUM_LOST_MS, SILENT_MS};
-use super::{Config, Counters, Event, Minority, Saved, SealedPosition, Serving, Start};
+use super::{Config, Counters, Event, Minority, Saved, Serving, Start};
 use crate::decision::{Ballot, Proposer, Vote};
-use crate::message::{Envelope, Message};
+use crate::message::{Envelope, Message, Position};
 use crate::{Bug, ClusterId, Epoch, Incarnation, NodeId, Range, Time, Topology};
 
 /// See the module's documentation for who calls what.
@@ -190,7 +190,7 @@ impl Coordinator {
 
     /// The cores did what `Event::Seal` with this serial asked for; these are their copies of its
     /// ranges.
-    pub fn handle_sealed(&mut self, now: Time, serial: u64, positions: &[SealedPosition]) {
+    pub fn handle_sealed(&mut self, now: Time, serial: u64, positions: &[Position]) {
         self.begin(now);
         self.receive_sealed(serial, positions);
         self.settle();
@@ -286,16 +286,22 @@ impl Coordinator {
 
     /// Whether this node may execute commands now.
     pub fn serves(&self, now: Time) -> Serving {
-        if self.branch.is_some() {
-            return Serving::Provisional;
+        if let Some(branch) = &self.branch {
+            // If this side has lost its last copy, no other branch follows.
+            let is_gone = |primary| primary != self.me && self.liveness.is_silent(primary, now);
+            return if branch.sole_primary().is_some_and(is_gone) {
+                Serving::Unconfirmed
+            } else {
+                Serving::Provisional
+            };
         }
         if !self.is_current() {
             return Serving::Outside;
         }
         if self.is_quorum_lost(now) {
             return match self.config.minority {
-                Minority::Refuse => Serving::Refused,
-                Minority::Serve => Serving::Unconfirmed,
+                Minority::Serve if !self.branches.lacks_data => Serving::Unconfirmed,
+                _ => Serving::Refused,
             };
         }
         let is_asleep = now.ms_since(self.now) > PAUSE_MS;
@@ -536,7 +542,11 @@ impl Coordinator {
         if self.founded.is_some() {
             return;
         }
-        let member = self.config.member.clone();
+        let member = self
+            .config
+            .member
+            .clone()
+            .at_level(self.config.format_level);
         let topology = Topology::founded(cluster, member, self.config.replicas_wanted)
             .with_layout(self.config.layout);
         let topology = Arc::new(topology.with_format_level(self.config.format_level));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::Saved;
 use crate::decision::Ballot;
 use crate::message::{Envelope, HandOver};
-use crate::{NodeId, Range, Seq, Term, Topology};
+use crate::{NodeId, Range, Topology};
 
 /// Something to do. Events must be handled in the order in which they are polled.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,18 +52,6 @@ pub enum Event {
     ResumeWrites,
     /// The cluster let this node go: everything it held is elsewhere. It may stop.
     Left,
-}
-
-/// How far a copy is, as a core knows it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SealedPosition {
-    pub range: Range,
-    /// The term of the last decided primary that it is a copy of; 0 if it started empty in a branch.
-    pub term: Term,
-    /// The last write that it has; once a branch is void, the last before it.
-    pub seq: Seq,
-    /// Whether it is a whole copy.
-    pub is_complete: bool,
 }
 
 /// Whether this node may execute commands on ranges that its installed topology gives it.

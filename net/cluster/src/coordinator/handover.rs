@@ -77,6 +77,7 @@ impl Coordinator {
         }
         let mut change = Change {
             joiners,
+            memory_mib: self.requests.memory_mib.clone(),
             ..Change::default()
         };
         let handovers = if leaving.is_empty() {
@@ -89,16 +90,22 @@ impl Coordinator {
             self.evacuate(topology, &leaving, &mut change)
         };
         change.table = self.reuse_stale_copies(topology, &change.joiners, change.table.take());
-        let is_nothing =
-            change.table.is_none() && change.joiners.is_empty() && change.removed.is_empty();
+        let is_nothing = change.table.is_none()
+            && change.joiners.is_empty()
+            && change.removed.is_empty()
+            && change.memory_mib.is_empty();
         (!is_nothing).then_some((change, handovers))
     }
 
     fn next_step(&self, topology: &Topology, joiners: &[Member]) -> Option<Step> {
         let is_complete =
             |range: Range, node: NodeId| self.requests.is_complete(topology, range, node);
-        // Nothing moves before all joiners are members.
-        if self.is_paused() || !self.may_move() || !joiners.is_empty() {
+        // Nothing moves before all joiners are members, with their memory.
+        if self.is_paused()
+            || !self.may_move()
+            || !joiners.is_empty()
+            || !self.requests.memory_mib.is_empty()
+        {
             return promotions(topology, &is_complete);
         }
         let place = self.config.place;
@@ -121,7 +128,7 @@ impl Coordinator {
         let mut table = table.unwrap_or_else(|| copies().collect());
         let copies_wanted = 1 + usize::from(topology.replicas_wanted());
         for (range, copies) in Range::all().zip(&mut table) {
-            for joiner in joiners {
+            for joiner in joiners.iter().filter(|joiner| !joiner.is_vote_only()) {
                 if copies.nodes().count() < copies_wanted
                     && self.requests.has_stale_copy(joiner.id, range)
                     && !copies.is_held_by(joiner.id)
@@ -158,13 +165,15 @@ impl Coordinator {
     ) -> Vec<Range> {
         let mut shares: BTreeMap<NodeId, usize> = BTreeMap::new();
         for member in topology.members() {
-            if !leaving.contains_key(&member.id) {
+            if !leaving.contains_key(&member.id) && !member.is_vote_only() {
                 shares.insert(member.id, 0);
             }
         }
         if shares.is_empty() {
             // If all members leave, nobody can take anything over, so there is nothing to wait for.
-            let others = leaving.keys().filter(|&&id| id != self.me);
+            let others = leaving
+                .keys()
+                .filter(|&&id| id != self.me && !self.config.member.is_vote_only());
             change.removed = others.copied().collect();
             return Vec::new();
         }
@@ -176,12 +185,15 @@ impl Coordinator {
                 || self.requests.is_complete(topology, range, node)
         };
         let mut may_hand_over = true;
-        if topology.is_whole() {
+        if let Some(primary) = topology.sole_primary().and_then(|id| topology.member(id)) {
             let merit = |node| {
                 let held = topology
                     .ranges()
                     .filter(|(_, copies)| copies.is_held_by(node));
                 (
+                    topology
+                        .member(node)
+                        .is_some_and(|member| !member.is_smaller_than(primary)),
                     Range::all()
                         .filter(|&range| is_complete(range, node))
                         .count(),
@@ -189,7 +201,7 @@ impl Coordinator {
                     node,
                 )
             };
-            let (count, _, heir) = shares.keys().copied().map(merit).max().expect("some stay");
+            let (_, count, _, heir) = shares.keys().copied().map(merit).max().expect("some stay");
             shares.retain(|&node, _| node == heir);
             may_hand_over = count == usize::from(RANGES_COUNT);
         }

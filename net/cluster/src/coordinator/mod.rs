@@ -51,4 +51,4 @@ pub mod timing;
 
 pub use config::{Config, Minority, PlaceFn, Saved, Start};
 pub use coordinator::Coordinator;
-pub use event::{Counters, Event, SealedPosition, Serving};
+pub use event::{Counters, Event, Serving};

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 use super::timing::EPOCH_GAP_MS;
-use super::{Config, Coordinator, Event, Saved, SealedPosition, Start};
+use super::{Config, Coordinator, Event, Saved, Start};
 use crate::decision::samples::member;
 use crate::message::Moves;
+use crate::message::Position;
 use crate::placement::Limits;
 use crate::topology::Copies;
 use crate::{ClusterId, NodeId, Range, Seq, Time, Topology};
@@ -88,11 +89,13 @@ impl Network {
             }
             Event::Seal { serial, ranges, .. } => {
                 let topology = self.topology();
-                let position = |range| SealedPosition {
+                let position = |range| Position {
                     range,
                     term: topology.copies(range).term,
                     seq: Seq(1),
                     is_complete: true,
+                    is_branch_primary: false,
+                    is_stale: false,
                 };
                 let positions: Vec<_> = ranges.into_iter().map(position).collect();
                 self.node(id).handle_sealed(now, serial, &positions);

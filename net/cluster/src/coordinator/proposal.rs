@@ -69,6 +69,15 @@ impl Reasons {
             || self.layout.is_some()
     }
 
+    /// Whether the ranges would go to members that are to hold no keys.
+    fn leave_only_voters(&self, topology: &Topology) -> bool {
+        let stayers = topology
+            .members()
+            .iter()
+            .filter(|member| !self.removed.contains(&member.id));
+        !self.removed.is_empty() && stayers.chain(&self.joiners).all(Member::is_vote_only)
+    }
+
     fn exist(&self) -> bool {
         self.are_urgent() || !self.joiners.is_empty() || self.has_moves
     }
@@ -212,16 +221,24 @@ impl Coordinator {
         if self.is_frozen() || !self.hears_quorum(&topology) || !self.may_propose(&topology) {
             return;
         }
+        if reasons.leave_only_voters(&topology) {
+            return;
+        }
         if reasons.are_urgent() {
+            let mut restored = self.restored_by(&reasons.restarted);
+            if topology.format_level() >= FormatLevel::MERGES {
+                restored.extend(self.restored_by(&reasons.joiners));
+            }
             let change = Change {
                 removed: reasons.removed,
-                restored: self.restored_by(&reasons.restarted),
+                restored,
                 stopped: self.stopped(),
                 restarted: reasons.restarted,
                 table: self.reuse_stale_copies(&topology, &reasons.joiners, None),
                 joiners: reasons.joiners,
                 format_level: reasons.format_level,
                 layout: reasons.layout,
+                ..Change::default()
             };
             self.begin_attempt(&topology, reasons.accused, change);
         } else {

@@ -138,6 +138,7 @@ impl Coordinator {
                 self.requests.complete(from, incarnation, &completions);
             }
             Message::Leave => self.requests.note_leaving(from, incarnation, self.now),
+            Message::Memory(mib) => self.requests.note_memory(from, mib),
             Message::AllLeave => self.stop_with_all(),
             Message::FailOver => self.receive_fail_over(from),
             Message::PauseWrites { ballot, hand_overs } => {

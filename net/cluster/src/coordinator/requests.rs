@@ -16,6 +16,8 @@ pub(super) struct Requests {
     /// The start of each that asked to leave, and when.
     leaving: BTreeMap<NodeId, (Incarnation, Time)>,
     complete: BTreeMap<(NodeId, Range), (Incarnation, Term)>,
+    /// Memory limits in MiB that the topology does not have yet.
+    pub(super) memory_mib: BTreeMap<NodeId, u32>,
     /// Counts changes of the above.
     version: u64,
     /// Nodes without a cluster that answered.
@@ -145,6 +147,10 @@ impl Requests {
         self.version += u64::from(self.leaving.len() > count);
     }
 
+    pub(super) fn note_memory(&mut self, node: NodeId, mib: u32) {
+        self.version += u64::from(self.memory_mib.insert(node, mib) != Some(mib));
+    }
+
     pub(super) fn complete(&mut self, from: NodeId, incarnation: Incarnation, all: &[Completion]) {
         for Completion { range, term } in all {
             let before = self.complete.insert((from, *range), (incarnation, *term));
@@ -184,6 +190,7 @@ impl Requests {
             let copies = topology.copies(range);
             copies.term == *term && copies.learners.contains(&node)
         });
+        self.memory_mib.clear();
         self.met.clear();
         self.repeat_at = Time(0);
     }
@@ -220,9 +227,17 @@ impl Coordinator {
     /// Whether this node and all other members are leaving, so that nobody is left to take anything over.
     pub fn is_cluster_stopping(&self) -> bool {
         let requests = &self.requests;
-        let are_all_leaving =
-            requests.are_all_leaving || self.others().all(|id| requests.leaving.contains_key(&id));
+        let mut members = self.decided.iter().flat_map(|topology| topology.members());
+        let are_all_leaving = requests.are_all_leaving
+            || members.all(|one| {
+                one.id == self.me || one.is_vote_only() || requests.leaving.contains_key(&one.id)
+            });
         requests.is_leaving() && are_all_leaving && !requests.has_lost_successor
+    }
+
+    /// This node's memory limit has changed.
+    pub fn set_memory_mib(&mut self, mib: u32) {
+        self.config.member.memory_mib = Some(mib);
     }
 
     /// The addresses to ask for a cluster have changed: there are `targets` now.
@@ -256,6 +271,7 @@ impl Coordinator {
         let known = topology.member(from).map(|member| member.incarnation);
         // All members may have restarted, and only their greetings say what they have restored.
         let is_kept = match known {
+            _ if member.is_vote_only() && topology.format_level() < FormatLevel::MEMORY => false,
             Some(known) => known < member.incarnation,
             None => self.requests.make_room_for(from, self.now),
         };
@@ -304,6 +320,15 @@ impl Coordinator {
             .collect();
         if !completions.is_empty() {
             self.report(&topology, &Message::Complete(completions));
+        }
+        let (named, own) = (
+            topology.member(me).and_then(|member| member.memory_mib),
+            self.config.member.memory_mib,
+        );
+        if let Some(mib) =
+            own.filter(|_| own != named && topology.format_level() >= FormatLevel::MEMORY)
+        {
+            self.report(&topology, &Message::Memory(mib));
         }
         if self.requests.is_leaving() {
             // Without a quorum, or if all are leaving, nobody lets it go.
@@ -369,8 +394,16 @@ impl Coordinator {
         if self.requests.is_leaving() {
             return;
         }
+        // Earlier releases ignore a greeting with the memory. They would give keys to a node that only votes.
+        let level = match self.config.member.is_vote_only() {
+            true => FormatLevel::MEMORY,
+            false => self
+                .decided
+                .as_deref()
+                .map_or(FormatLevel::FIRST, Topology::format_level),
+        };
         let (member, stale_copies) = (
-            self.config.member.clone(),
+            self.config.member.clone().at_level(level),
             Box::new(self.requests.stale_copies.clone()),
         );
         let hello = match self.restart.is_after_stop {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::timing::{LOADING_WAIT_MS, RESTART_WAIT_MS, STOPPED_WAIT_MS};
+use super::timing::{JOINER_MS, LOADING_WAIT_MS, RESTART_WAIT_MS, STOPPED_WAIT_MS};
 use super::{Coordinator, Event};
 use crate::message::Message;
 use crate::{Incarnation, Member, NodeId, RangeSet, Time, Topology};
@@ -107,7 +107,7 @@ impl Coordinator {
                 .any(|ranges| !ranges.is_empty())
     }
 
-    /// Whether a member has not restarted. Then no snapshot counts.
+    /// Whether a member has not restarted. Then the cluster has not stopped as a whole.
     fn hears_earlier_process(&self) -> bool {
         let mut members = self.decided.iter().flat_map(|topology| topology.members());
         members.any(|one| one.id != self.me && self.is_heard(one.id) && !self.has_restarted(one))
@@ -146,8 +146,19 @@ impl Coordinator {
             let is_due = |one: &Member| self.is_heard(one.id) && !is_back(one) && is_new(one.id);
             topology.members().iter().any(is_due)
         };
-        self.is_current()
-            || self.has_waited_for_restarts() && !is_greeting_due(STOPPED_WAIT_MS)
+        if self.is_current() {
+            let has_lived = |&id: &NodeId| {
+                self.is_heard(id)
+                    && topology
+                        .member(id)
+                        .is_some_and(|one| !self.has_restarted(one))
+            };
+            return !is_greeting_due(JOINER_MS)
+                || topology.ranges().all(|(_, copies)| {
+                    has_lived(&copies.primary) || copies.replicas.iter().any(has_lived)
+                });
+        }
+        self.has_waited_for_restarts() && !is_greeting_due(STOPPED_WAIT_MS)
             || are_enough_back() && !is_still_stopping() && !is_greeting_due(RESTART_WAIT_MS)
     }
 

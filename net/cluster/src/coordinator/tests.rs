@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::timing::{
     OLDER_MEMBER_MS, PAUSE_MS, PROPOSAL_STAGGER_MS, QUORUM_LOST_MS, SILENT_MS, WRITE_PAUSE_MS,
 };
-use super::{Config, Coordinator, Event, Minority, Saved, SealedPosition, Serving, Start};
+use super::{Config, Coordinator, Event, Minority, Saved, Serving, Start};
 use crate::decision::samples::{copies, member, topology_of};
 use crate::decision::{Ballot, HOLDERS_WAIT_MS};
 use crate::message::{Accused, Envelope, HandOver, Heartbeat, Message, Position};
@@ -254,11 +254,13 @@ fn a_promise_waits_for_the_disk_and_for_the_seal() {
     let (seal, nodes, ranges_count) = seal.expect("streams are to be sealed");
     assert_eq!((nodes, ranges_count), (vec![NodeId(1)], 2_048));
 
-    let position = SealedPosition {
+    let position = Position {
         range: Range::of(b"key"),
         term: Epoch(4),
         seq: Seq(9),
         is_complete: true,
+        is_branch_primary: false,
+        is_stale: false,
     };
     coordinator.handle_sealed(now, seal, &[position]);
     assert_eq!(sent(&events(&mut coordinator)), []);
@@ -449,11 +451,13 @@ fn who_is_late_for_a_branch_follows_nobody_there() {
     for is_late in [false, true] {
         let table = copies(1, &[2], &[3], 4);
         let mut coordinator = member_of(topology_of(5, &[1, 2, 3, 4, 5], table), Minority::Serve);
-        let sealed = |range| SealedPosition {
+        let sealed = |range| Position {
             range,
             term: Epoch(4),
             seq: Seq(9),
             is_complete: true,
+            is_branch_primary: false,
+            is_stale: false,
         };
         let told = |range| Position {
             range,
@@ -461,6 +465,7 @@ fn who_is_late_for_a_branch_follows_nobody_there() {
             seq: Seq(7),
             is_complete: true,
             is_branch_primary: false,
+            is_stale: false,
         };
         let mut now = START;
         while !coordinator.is_provisional() {
@@ -726,11 +731,12 @@ fn remove_third(coordinator: &mut Coordinator) -> Arc<Topology> {
 
 #[test]
 fn the_format_level_rises_when_all_agree_and_waits_for_an_older_member_to_return() {
-    for third in [0, 1, 3] {
+    let newest = FormatLevel::NEWEST.number();
+    for third in [0, 1, newest] {
         let mut coordinator = follower(Minority::Serve);
-        hear_offer(&mut coordinator, 1, (START, START), 3);
+        hear_offer(&mut coordinator, 1, (START, START), newest);
         hear_offer(&mut coordinator, 3, (START, START), third);
-        let agreed = (third == 3).then_some(FormatLevel::NEWEST);
+        let agreed = (third == newest).then_some(FormatLevel::NEWEST);
         let all = Arc::clone(coordinator.decided().expect("it is a member"));
         assert_eq!(coordinator.higher_format_level(&all), agreed);
         let rest = remove_third(&mut coordinator);

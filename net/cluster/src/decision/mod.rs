@@ -21,6 +21,7 @@
 
 mod ballot;
 mod proposer;
+mod ranking;
 #[cfg(test)]
 pub(crate) mod samples;
 mod successor;

@@ -116,12 +116,8 @@ impl Proposer {
     /// Whether the refusals leave no quorum. Accused members don't promise either, unless they were started
     /// again.
     pub fn is_hopeless(&self) -> bool {
-        let is_dead = |node| {
-            let mut accused = self.accused.iter();
-            accused.any(|accused| accused.id == node && accused.restarted.is_none())
-        };
         self.value.is_none()
-            && !self.is_quorum(|node| !self.refused.contains(&node) && !is_dead(node))
+            && !self.is_quorum(|node| !self.refused.contains(&node) && !self.is_dead(node))
     }
 
     /// Whether the value can be chosen: a quorum promised, and so did all living members that hold an
@@ -175,15 +171,26 @@ impl Proposer {
 
     fn is_a_holder_missing(&self) -> bool {
         let is_accused = |node| self.accused.iter().any(|accused| accused.id == node);
-        let is_missing = |node| !is_accused(node) && !self.promises.contains_key(&node);
-        let mut missing = self.base.members().iter().map(|member| member.id);
-        if self.accused.is_empty() || !missing.any(is_missing) {
+        let is_missing = |node| !self.is_dead(node) && !self.promises.contains_key(&node);
+        let mut members = self.base.members().iter().map(|member| member.id);
+        if self.accused.is_empty() || !members.any(is_missing) {
             return false;
         }
-        let orphaned = self.base.ranges().map(|(_, copies)| copies);
-        orphaned
+        let ranges = self.base.ranges().map(|(_, copies)| copies);
+        ranges
             .filter(|copies| is_accused(copies.primary))
-            .any(|copies| copies.followers().any(is_missing))
+            .any(|copies| {
+                let needs_snapshots = copies.replicas.iter().copied().all(is_accused);
+                copies
+                    .nodes()
+                    .any(|node| is_missing(node) && (needs_snapshots || !is_accused(node)))
+            })
+    }
+
+    fn is_dead(&self, node: NodeId) -> bool {
+        self.accused
+            .iter()
+            .any(|accused| accused.id == node && accused.restarted.is_none())
     }
 }
 

@@ -9,6 +9,7 @@ pub(crate) fn member(id: u64) -> Member {
         cores: 2,
         weight: 1,
         zone: Zone::default(),
+        memory_mib: None,
     }
 }
 

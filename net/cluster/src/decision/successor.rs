@@ -1,7 +1,9 @@
 //! The next topology: its members, and the nodes that take over orphaned ranges.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::ranking::{Grade, Merit};
 use crate::Layout;
 use crate::message::Position;
 use crate::topology::{COPIES_MAX, CopyList, MEMBERS_MAX};
@@ -14,7 +16,7 @@ pub struct Change {
     pub removed: Vec<NodeId>,
     /// Members that were started again. They become the last in seniority, and their copies are filled again.
     pub restarted: Vec<Member>,
-    /// The ranges that restarted members have loaded from snapshots.
+    /// The ranges that restarted members and joiners have from before.
     pub restored: BTreeMap<NodeId, RangeSet>,
     /// Those of them whose snapshots are from the stop of the whole cluster. The others' may be older.
     pub stopped: BTreeSet<NodeId>,
@@ -22,6 +24,8 @@ pub struct Change {
     pub joiners: Vec<Member>,
     /// The table to start from instead of the last one, for moves.
     pub table: Option<Vec<Copies>>,
+    /// Members whose memory limit is now so many MiB.
+    pub memory_mib: BTreeMap<NodeId, u32>,
     /// A higher format level.
     pub format_level: Option<FormatLevel>,
     /// Another layout.
@@ -39,14 +43,8 @@ pub struct Outcome {
 
 /// Builds the topology after `base`. `positions` are those of the sealed holders.
 ///
-/// The new primary of an orphaned range is the sealed holder with the greatest (complete, term, primary
-/// in a branch, seq); among equals, the one with the fewest ranges. A copy that is being filled counts only if it is
-/// filled from the last term. Without any, a holder that did not answer in time takes over with whatever it has;
-/// without that, one that started empty in a branch (term 0). If all members but standbys have restarted or were stopped
-/// together, it is the first holder that has restored the range. Else the range starts empty: on its restarted primary, or on the member with the fewest
-/// ranges.
-///
-/// The ranges of a sole primary all go to one member: the one that is best by the sums of these.
+/// The new primary of an orphaned range is the member with the best copy, by `ranking.rs`. The ranges of a sole primary all go
+/// to one member: the one that is best by the sums over all ranges.
 pub fn successor<'a>(
     base: &Topology,
     change: &Change,
@@ -96,7 +94,15 @@ fn next_members(base: &Topology, change: &Change) -> Vec<Member> {
             members.push(joiner.clone());
         }
     }
-    members
+    let with_memory = |mut member: Member| {
+        member.memory_mib = change
+            .memory_mib
+            .get(&member.id)
+            .copied()
+            .or(member.memory_mib);
+        member.at_level(base.format_level())
+    };
+    members.into_iter().map(with_memory).collect()
 }
 
 /// The members that can take over each range.
@@ -114,6 +120,9 @@ struct Candidates {
 
 struct Candidate {
     is_restarted: bool,
+    is_vote_only: bool,
+    /// It has much less memory than the sole primary.
+    is_small: bool,
     primaries_count: u32,
 }
 
@@ -130,6 +139,11 @@ impl Candidates {
         };
         let candidate = |member: &Member| Candidate {
             is_restarted: is_new(member.id),
+            is_vote_only: member.is_vote_only(),
+            is_small: base
+                .sole_primary()
+                .and_then(|id| base.member(id))
+                .is_some_and(|primary| member.is_smaller_than(primary)),
             primaries_count: 0,
         };
         let mut candidates = Self {
@@ -139,15 +153,22 @@ impl Candidates {
             stopped: change.stopped.clone(),
             heir: None,
         };
-        let are_all_new = members
-            .iter()
-            .all(|member| is_new(member.id) || base.is_standby(member.id));
+        // Earlier releases use a snapshot only if no member has lived on.
+        let do_all_count = base.format_level() >= FormatLevel::MERGES
+            || members
+                .iter()
+                .all(|member| is_new(member.id) || base.is_standby(member.id));
         candidates.restored.clone_from(&change.restored);
-        (candidates.restored).retain(|node, _| are_all_new || change.stopped.contains(node));
+        (candidates.restored).retain(|node, _| do_all_count || change.stopped.contains(node));
         for (node, position) in positions {
-            if candidates.has_copies(node) {
-                candidates.positions[usize::from(position.range.index())].push((node, *position));
-            }
+            let is_stale = position.is_stale || !candidates.has_copies(node);
+            candidates.positions[usize::from(position.range.index())].push((
+                node,
+                Position {
+                    is_stale,
+                    ..*position
+                },
+            ));
         }
         candidates
     }
@@ -176,14 +197,13 @@ impl Candidates {
         let (primary, is_lost) = if self.has_copies(copies.primary) {
             (copies.primary, false)
         } else {
-            let (primary, is_lost) = match self.heir {
-                Some(heir) => (heir, !self.has_all_of(heir, range, copies)),
-                None => self.next_primary(range, copies),
-            };
+            let primary = self
+                .heir
+                .unwrap_or_else(|| self.next_primary(range, copies));
             if let Some(candidate) = self.members.get_mut(&primary) {
                 candidate.primaries_count += 1;
             }
-            (primary, is_lost)
+            (primary, !self.merit(primary, range, copies).is_complete())
         };
         let is_kept = self.has_copies(copies.primary);
         let replicas = copies.replicas.iter().copied();
@@ -203,77 +223,65 @@ impl Candidates {
         (next, is_lost)
     }
 
-    /// The next primary of an orphaned range, and whether items are lost.
-    fn next_primary(&self, range: Range, copies: &Copies) -> (NodeId, bool) {
-        let sealed = self.positions[usize::from(range.index())].iter();
-        let fewest = |node| std::cmp::Reverse((self.primaries_count(node), node));
-        let best = sealed
-            .filter(|(_, p)| p.is_complete || p.is_branch_primary || p.term == copies.term)
-            .max_by_key(|(node, p)| {
-                let rank = (p.is_complete, p.term, p.is_branch_primary, p.seq);
-                (rank, fewest(*node))
-            });
-        let started_empty = |position: &Position| position.term == Epoch(0);
-        if let Some((node, position)) = best.filter(|(_, position)| !started_empty(position)) {
-            return (*node, !position.is_complete);
-        }
-        let mut silent = copies.replicas.iter().copied();
-        if let Some(node) = silent.find(|&node| self.has_copies(node)) {
-            return (node, false);
-        }
-        if let Some((node, _)) = best {
-            return (*node, true);
-        }
-        let has_restored = |&node: &NodeId| self.has_restored(node, range);
-        let holders = [copies.primary]
-            .into_iter()
-            .chain(copies.replicas.iter().copied());
-        if let Some(node) = holders
-            .filter(has_restored)
-            .min_by_key(|node| !self.stopped.contains(node))
-        {
-            return (node, false);
-        }
-        if self.members.contains_key(&copies.primary) {
-            return (copies.primary, true);
-        }
-        let all = self.members.keys().copied();
-        let node = all.max_by_key(|&node| fewest(node));
-        (node.expect("there is a member"), true)
+    /// Among equal copies a restarted primary keeps its range, and otherwise the member with the fewest gets it.
+    fn next_primary(&self, range: Range, copies: &Copies) -> NodeId {
+        let best = self.members.iter().max_by_key(|&(&node, candidate)| {
+            let preference = (
+                !candidate.is_vote_only,
+                node == copies.primary,
+                copies.is_complete_at(node),
+            );
+            (
+                self.merit(node, range, copies),
+                preference,
+                Reverse((candidate.primaries_count, node)),
+            )
+        });
+        *best.expect("there is a member").0
     }
 
     /// Replicas get the ranges in [cuts](crate::replication::Cut), so the one with the most writes has all that any other has.
     fn choose_heir(&self, table: &[Copies]) -> Option<NodeId> {
-        self.members.keys().copied().max_by_key(|&node| {
-            let mut sums = [0; 4];
+        let best = self.members.iter().max_by_key(|&(&node, candidate)| {
+            let mut sums = [0; 6];
             for (range, copies) in Range::all().zip(table) {
-                sums[0] += u128::from(self.has_all_of(node, range, copies));
-                if let Some(position) = self.position_of(node, range) {
-                    sums[1] += u128::from(position.term.0);
-                    sums[2] += u128::from(position.is_branch_primary);
-                    sums[3] += u128::from(position.seq.0);
-                }
+                let merit = self.merit(node, range, copies);
+                let values = [
+                    merit.is_complete().into(),
+                    merit.grade as u64,
+                    merit.is_from_stop.into(),
+                    merit.term.0,
+                    merit.is_branch_primary.into(),
+                    merit.seq.0,
+                ];
+                sums.iter_mut()
+                    .zip(values)
+                    .for_each(|(sum, value)| *sum += u128::from(value));
             }
-            let has_lived = sums[0] > 0 && self.has_copies(node);
             (
                 sums,
-                has_lived,
-                self.stopped.contains(&node),
+                !candidate.is_vote_only,
+                !candidate.is_small,
                 table[0].primary == node,
                 table[0].is_held_by(node),
             )
-        })
+        });
+        best.map(|(&node, _)| node)
     }
 
-    /// Whether a member can take over a range without a loss of items.
-    fn has_all_of(&self, node: NodeId, range: Range, copies: &Copies) -> bool {
-        match self.position_of(node, range) {
-            Some(position) => position.is_complete && position.term != Epoch(0),
-            None => {
-                copies.is_complete_at(node)
-                    && (self.has_copies(node) || self.has_restored(node, range))
+    fn merit(&self, node: NodeId, range: Range, copies: &Copies) -> Merit {
+        let mut merit = match self.position_of(node, range) {
+            Some(position) => Merit::of_position(position, copies.term),
+            None if copies.is_complete_at(node) && self.has_copies(node) => {
+                Merit::of_grade(Grade::Unanswered)
             }
-        }
+            None if self.has_restored(node, range) => Merit::of_grade(Grade::Stale),
+            None => Merit::default(),
+        };
+        merit.is_from_stop = merit.grade == Grade::Stale
+            && copies.is_complete_at(node)
+            && self.stopped.contains(&node);
+        merit
     }
 
     fn position_of(&self, node: NodeId, range: Range) -> Option<&Position> {
@@ -285,12 +293,6 @@ impl Candidates {
         self.restored
             .get(&node)
             .is_some_and(|all| all.contains(range))
-    }
-
-    fn primaries_count(&self, node: NodeId) -> u32 {
-        self.members
-            .get(&node)
-            .map_or(u32::MAX, |candidate| candidate.primaries_count)
     }
 }
 
@@ -308,6 +310,7 @@ mod tests {
             seq: Seq(seq),
             is_complete,
             is_branch_primary: false,
+            is_stale: false,
         };
         (NodeId(node), position)
     }
@@ -332,7 +335,15 @@ mod tests {
             (vec![position(2, 4, 9, true), position(3, 3, 99, true)], 2),
             (vec![position(2, 4, 7, true), position(4, 4, 9, false)], 2),
             (vec![position(2, 4, 7, true)], 2),
-            (vec![position(4, 4, 9, false)], 4),
+            (vec![position(4, 4, 9, false)], 2),
+            (
+                vec![
+                    position(2, 4, 7, false),
+                    position(3, 4, 7, false),
+                    position(4, 4, 9, false),
+                ],
+                4,
+            ),
         ];
         for (positions, primary) in cases {
             let outcome = removing(&base, 1, &positions);
@@ -345,6 +356,34 @@ mod tests {
                 u32::from(primary == 4),
                 "{positions:?}"
             );
+        }
+    }
+
+    #[test]
+    fn the_newest_complete_snapshot_goes_before_a_half_filled_copy() {
+        let base = topology_of(5, &[1, 2, 3], copies(1, &[2], &[3], 4));
+        let back = |id| Member {
+            incarnation: Incarnation(2),
+            ..member(id)
+        };
+        let change = Change {
+            restarted: vec![back(1), back(2)],
+            ..Change::default()
+        };
+        for (of_primary, heir) in [((7, true), 1), ((6, true), 2), ((8, false), 2)] {
+            let positions = [
+                position(1, 4, of_primary.0, of_primary.1),
+                position(2, 4, 7, true),
+                position(3, 4, 9, false),
+            ];
+            for layout in [crate::Layout::Spread, crate::Layout::Whole] {
+                let outcome = successor(
+                    &base.clone().with_layout(layout),
+                    &change,
+                    positions.iter().map(|(node, p)| (*node, p)),
+                );
+                assert_eq!(outcome.topology.copies(first()).primary, NodeId(heir));
+            }
         }
     }
 

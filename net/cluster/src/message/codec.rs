@@ -120,6 +120,7 @@ messages! {
     25 CommitDelta(delta);
     26 HelloAfterStop { member, stale_copies };
     27 AllLeave;
+    28 Memory(mib);
 }
 
 /// Structs that are sent field by field. In brackets: most elements of a list of them.
@@ -217,6 +218,16 @@ impl Field for u16 {
 
     fn read(input: &mut &[u8]) -> Result<Self, MessageError> {
         Ok(input.try_get_u16_le()?)
+    }
+}
+
+impl Field for u32 {
+    fn write(&self, out: &mut Vec<u8>) {
+        out.put_u32_le(*self);
+    }
+
+    fn read(input: &mut &[u8]) -> Result<Self, MessageError> {
+        Ok(input.try_get_u32_le()?)
     }
 }
 
@@ -392,20 +403,21 @@ impl Field for Position {
         self.range.write(out);
         self.term.write(out);
         self.seq.write(out);
-        [self.is_complete, self.is_branch_primary].write(out);
+        [self.is_complete, self.is_branch_primary, self.is_stale].write(out);
     }
 
     fn read(input: &mut &[u8]) -> Result<Self, MessageError> {
         let range = Field::read(input)?;
         let term = Field::read(input)?;
         let seq = Field::read(input)?;
-        let [is_complete, is_branch_primary] = Field::read(input)?;
+        let [is_complete, is_branch_primary, is_stale] = Field::read(input)?;
         Ok(Self {
             range,
             term,
             seq,
             is_complete,
             is_branch_primary,
+            is_stale,
         })
     }
 }

@@ -14,7 +14,7 @@
 //! | `Accept` | proposer to members | `Accepted`, `Nack`, `TopologyIs` |
 //! | `Commit` | proposer to old and new members | - |
 //! | `AcceptDelta`, `CommitDelta` | the same in a large cluster, as what changed | the same |
-//! | `Complete`, `Leave` | a member to the most senior ones | - |
+//! | `Complete`, `Leave`, `Memory` | a member to the most senior ones | - |
 //! | `Rebalance`, `FailOver`, `AllLeave` | a member to all | - |
 //! | `PauseWrites` | proposer to a primary | `HandOverReady` |
 //! | `ResumeWrites` | proposer to a primary | - |
@@ -71,8 +71,10 @@ pub struct Position {
     pub seq: Seq,
     /// Whether it is a whole copy, not one that is being filled.
     pub is_complete: bool,
-    /// Whether the holder is the range's primary in a branch.
+    /// Whether the holder is the range's primary in a branch, or has saved a branch's writes.
     pub is_branch_primary: bool,
+    /// Whether the holder has been away, so that it may lack any number of writes.
+    pub is_stale: bool,
 }
 
 /// A primaryship that is to be handed over.
@@ -180,6 +182,8 @@ pub enum Message {
     Complete(Vec<Completion>),
     /// "I want to stop. Hand over what I have."
     Leave,
+    /// "My memory limit is so many MiB."
+    Memory(u32),
     /// "All members want to stop. Keep what you have, in a snapshot."
     AllLeave,
     /// "An operator wants ranges to move like this."

@@ -34,6 +34,7 @@ fn position(index: u16) -> Position {
         seq: Seq(u64::from(index) << 40),
         is_complete: index.is_multiple_of(2),
         is_branch_primary: index.is_multiple_of(3),
+        is_stale: false,
     }
 }
 

@@ -20,6 +20,7 @@
 //!    where they are not.
 
 mod assignment;
+mod capacity;
 mod cores;
 mod exchange;
 mod holders;

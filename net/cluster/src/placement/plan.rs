@@ -16,17 +16,13 @@ use crate::{Member, Range, Topology};
 
 use super::Rank;
 use super::assignment::{Assignment, Ranks};
+use super::capacity::{copies_wanted, weights};
 use super::exchange::Cost;
 use super::holders::{AllHolders, Holders};
 use super::quota::Quotas;
 use super::ring::Ring;
 use super::transfers::{Transfer, Transfers};
 use super::zones::Zones;
-
-/// Number of copies that each range should have.
-pub(super) fn copies_wanted(topology: &Topology) -> usize {
-    (usize::from(topology.replicas_wanted()) + 1).min(topology.members().len())
-}
 
 /// The nodes that should hold each range, by range, the primary first.
 ///
@@ -59,7 +55,7 @@ struct Planner<'a> {
 impl<'a> Planner<'a> {
     fn new(topology: &'a Topology) -> Self {
         let members = topology.members();
-        let weights: Vec<u16> = members.iter().map(|member| member.weight).collect();
+        let weights = weights(topology);
         let copies_wanted = copies_wanted(topology);
         Self {
             members,

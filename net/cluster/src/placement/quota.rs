@@ -29,7 +29,9 @@ impl Quotas {
         let mut is_full = vec![false; weights.len()];
         loop {
             let is_filled = |rank: &usize| {
-                !is_full[*rank] && u64::from(weights[*rank]) * left >= node_max * weight_left
+                !is_full[*rank]
+                    && weights[*rank] > 0
+                    && u64::from(weights[*rank]) * left >= node_max * weight_left
             };
             let Some(full) = (0..weights.len()).find(is_filled) else {
                 break;
@@ -48,6 +50,8 @@ impl Quotas {
             let share = u64::from(weight) * left;
             let (least, has_rest) = if is_full {
                 (node_max, false)
+            } else if weight == 0 {
+                (0, false)
             } else {
                 assigned += share / weight_left;
                 (share / weight_left, !share.is_multiple_of(weight_left))

@@ -2,7 +2,7 @@
 
 use crate::{Topology, Zone};
 
-use super::plan::copies_wanted;
+use super::capacity::copies_wanted;
 
 /// How many ranges don't have the copies or zones that they should have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

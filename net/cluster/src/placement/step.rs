@@ -70,10 +70,11 @@ pub fn next_table(
         let are_all_filled = filled.len() == wanted[0].nodes().count();
         let limits = Limits {
             learners_per_node_max: usize::MAX,
-            handovers_max: if are_all_filled {
-                limits.handovers_max
-            } else {
-                0
+            handovers_max: match are_all_filled {
+                // A sole primary's ranges change hands only together.
+                true if topology.is_whole() => usize::MAX,
+                true => limits.handovers_max,
+                false => 0,
             },
         };
         return step_to(&wanted, topology, &|_, node| filled.contains(&node), limits);

@@ -275,6 +275,7 @@ fn member(id: u64, weight: u16, zone: u8) -> Member {
         cores: 2,
         weight,
         zone: Zone::new(["", "a", "b", "c"][usize::from(zone)]).expect("short"),
+        memory_mib: None,
     }
 }
 
@@ -498,6 +499,36 @@ fn copies_are_spread_over_zones() {
     let shortage = Shortage::of(&cluster.topology);
     assert_eq!(shortage.ranges_short_of_copies, 0);
     assert_eq!(shortage.ranges_sharing_a_zone, 0);
+}
+
+#[test]
+fn shares_follow_the_memory_and_a_voter_gets_none() {
+    for (replicas_wanted, voter_zone) in [(0, 0), (1, 0), (1, 2), (3, 2)] {
+        let mut cluster = Cluster::grown(3, replicas_wanted);
+        cluster.join(1, voter_zone);
+        cluster.decide(|parts| {
+            for (member, mib) in parts.members.iter_mut().zip([1_000, 900, 250, 0]) {
+                member.memory_mib = Some(mib);
+            }
+        });
+        cluster.jump();
+        let topology = &cluster.topology;
+        let [large, similar, small, voter] = [0, 1, 2, 3].map(|rank| topology.members()[rank].id);
+        let primaries = |node| {
+            topology
+                .ranges()
+                .filter(|(_, copies)| copies.primary == node)
+                .count()
+        };
+        assert!(primaries(large).abs_diff(primaries(similar)) <= 1);
+        assert!(primaries(large).abs_diff(4 * primaries(small)) <= 4);
+        assert!(
+            !topology
+                .ranges()
+                .any(|(_, copies)| copies.is_held_by(voter))
+        );
+        assert_eq!(Shortage::of(topology).ranges_sharing_a_zone, 0);
+    }
 }
 
 #[test]

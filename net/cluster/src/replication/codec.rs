@@ -56,6 +56,8 @@ const LANE_END_WITH_ATTRIBUTES: u8 = 27;
 const RECEIPT: u8 = 28;
 const RECEIPTS_DROPPED: u8 = 29;
 const FLUSH_DATABASE: u8 = 30;
+const GAP: u8 = 31;
+const INVALIDATE: u8 = 32;
 
 const ACK: u8 = 1;
 const START: u8 = 2;
@@ -161,8 +163,7 @@ impl EntrySink for EntryEncoder<'_> {
             EntryKind::SetCollection { key, head, piece } => {
                 encode_key(key, out);
                 encode_head(head, out);
-                out.put_u32_le(u32::try_from(piece.len()).expect("at most SET_BYTES_MAX"));
-                out.put_slice(piece);
+                encode_value(piece, out);
             }
             EntryKind::ValueBegin {
                 lane: Lane::ONLY,
@@ -180,8 +181,10 @@ impl EntrySink for EntryEncoder<'_> {
             }
             EntryKind::ValuePart { lane, bytes } => {
                 encode_lane(lane, out);
-                out.put_u32_le(u32::try_from(bytes.len()).expect("at most PART_BYTES_MAX"));
-                out.put_slice(bytes);
+                encode_value(bytes, out);
+            }
+            EntryKind::Gap { part: bytes } | EntryKind::Invalidate { records: bytes } => {
+                encode_value(bytes, out);
             }
             EntryKind::ValueEdit { lane, changes } => {
                 encode_lane(lane, out);
@@ -264,6 +267,8 @@ const fn kind_of(kind: &EntryKind<'_>) -> u8 {
         EntryKind::Delete { .. } => DELETE,
         EntryKind::Flush { label: None } => FLUSH,
         EntryKind::Flush { label: Some(_) } => FLUSH_DATABASE,
+        EntryKind::Gap { .. } => GAP,
+        EntryKind::Invalidate { .. } => INVALIDATE,
         EntryKind::Reached => REACHED,
         EntryKind::Fetched => FETCHED,
         EntryKind::Touch { .. } => TOUCH,
@@ -368,6 +373,12 @@ pub fn decode_entry(
         FLUSH => give(EntryKind::Flush { label: None }),
         FLUSH_DATABASE => give(EntryKind::Flush {
             label: Some(input.try_get_u8()?),
+        }),
+        INVALIDATE => give(EntryKind::Invalidate {
+            records: decode_value(input, PART_BYTES_MAX)?,
+        }),
+        GAP => give(EntryKind::Gap {
+            part: decode_value(input, PART_BYTES_MAX)?,
         }),
         REACHED => give(EntryKind::Reached),
         FETCHED => give(EntryKind::Fetched),
@@ -513,6 +524,11 @@ fn decode_edit<'a>(input: &mut &'a [u8]) -> Decoded<EntryKind<'a>> {
     })
 }
 
+pub(super) fn encode_value(bytes: &[u8], out: &mut Vec<u8>) {
+    out.put_u32_le(u32::try_from(bytes.len()).expect("it fits a batch"));
+    out.put_slice(bytes);
+}
+
 fn encode_lane(lane: Lane, out: &mut Vec<u8>) {
     if lane != Lane::ONLY {
         out.put_u8(lane.0);
@@ -623,7 +639,7 @@ fn decode_ttl(input: &mut &[u8]) -> Decoded<Option<u64>> {
     Ok((ttl_ms > 0).then_some(ttl_ms))
 }
 
-fn decode_value<'a>(input: &mut &'a [u8], bytes_max: usize) -> Decoded<&'a [u8]> {
+pub(super) fn decode_value<'a>(input: &mut &'a [u8], bytes_max: usize) -> Decoded<&'a [u8]> {
     let length = input.try_get_u32_le()? as usize;
     if length > bytes_max {
         return Err(ReplicationError::OutOfRange);
@@ -941,7 +957,7 @@ mod tests {
         let mut bytes = Vec::new();
         EntryEncoder(&mut bytes).entry(&entry(EntryKind::Flush { label: None }));
         let mut nothing = |_: &Entry<'_>| panic!("no entry");
-        for (at, value) in [(0, 0), (0, super::FLUSH_DATABASE + 1), (2, 8)] {
+        for (at, value) in [(0, 0), (0, super::INVALIDATE + 1), (2, 8)] {
             let mut damaged = bytes.clone();
             damaged[at] = value;
             let result = decode_entry(&mut damaged.as_slice(), &mut nothing);

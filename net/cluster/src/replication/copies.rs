@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use super::copy::RangeCopy;
+use super::copy::{RangeCopy, State};
+use super::limits::{REFILLED_DIVISOR, REFILLED_MIN};
 use crate::{HomeTable, RANGES_COUNT, Range, Seq, ShardIndex};
 
 /// The copies of all ranges at home on one core.
@@ -12,6 +13,9 @@ pub(super) struct Copies {
     list: Vec<RangeCopy>,
     /// Ranges whose copies are being dropped, in this order, each once. Some may be empty already.
     emptying: VecDeque<Range>,
+    /// Outdated copies that wait for their turn, each once, and those whose turn it is.
+    outdated: VecDeque<Range>,
+    refilled: Vec<Range>,
     /// When the last item of a full sync came.
     pub(super) filled_at: Option<crate::Time>,
     /// A primary has flushed all databases of one of them.
@@ -34,6 +38,8 @@ impl Copies {
             places,
             list,
             emptying: VecDeque::new(),
+            outdated: VecDeque::new(),
+            refilled: Vec::new(),
             filled_at: None,
             was_flushed: false,
         }
@@ -83,6 +89,47 @@ impl Copies {
         if !self.emptying.contains(&range) {
             self.emptying.push_back(range);
         }
+    }
+
+    /// Gives up a copy that its primary can't continue. A stale one may be the only other copy, so it waits for its turn.
+    pub(super) fn give_up(&mut self, range: Range) {
+        let is_of_use = |copy: &&mut RangeCopy| {
+            copy.is_stale() && copy.is_restorable() && copy.source().is_some()
+        };
+        let Some(copy) = self.get_mut(range).filter(is_of_use) else {
+            return self.begin_emptying(range);
+        };
+        copy.state = State::Outdated;
+        if !self.outdated.contains(&range) {
+            self.outdated.push_back(range);
+        }
+    }
+
+    #[inline]
+    pub(super) fn has_outdated(&self) -> bool {
+        !self.outdated.is_empty()
+    }
+
+    /// Begins to empty the next outdated copies, or all if their memory is needed.
+    #[cold]
+    pub(super) fn empty_outdated(&mut self, lacks_room: bool) {
+        let mut refilled = std::mem::take(&mut self.refilled);
+        refilled.retain(|&range| {
+            self.get(range)
+                .is_some_and(|copy| !copy.is_complete() && copy.source().is_some())
+        });
+        while (lacks_room || refilled.len() < REFILLED_MIN.max(self.count() / REFILLED_DIVISOR))
+            && let Some(range) = self.outdated.pop_front()
+        {
+            if self
+                .get(range)
+                .is_some_and(|copy| copy.state == State::Outdated)
+            {
+                self.begin_emptying(range);
+                refilled.push(range);
+            }
+        }
+        self.refilled = refilled;
     }
 
     /// The copy that is being dropped.

@@ -11,13 +11,17 @@
 
 mod assignment;
 mod following;
+mod late;
 #[cfg(test)]
 mod tests;
 
 use std::borrow::Cow;
 
 use super::limits::DROP_ITEMS_PER_STEP;
-use super::{CopyPosition, Fork, History, LogOffset, Store};
+use super::merge::{Gaps, Invalidations};
+use super::{Address, CopyPosition, Fork, History, LogOffset, Store};
+use crate::message::Position;
+use crate::topology::CopyList;
 use crate::{Epoch, Range, Seq, Term};
 
 pub(super) use assignment::Assignment;
@@ -47,6 +51,8 @@ pub(super) struct RangeCopy {
     pub(super) announced: Seq,
     /// The log has all its changes after this.
     pub(super) floor: Seq,
+    /// A copy from before this write of a primary may have keys that it has evicted, and then deleted by a pattern.
+    pub(super) swept_at: Seq,
     /// Entries of the range before this place in the log are from an earlier life of the copy.
     pub(super) log_start: LogOffset,
     /// Entries before this place may be writes that a rewind has undone. They only say which keys to send.
@@ -55,6 +61,16 @@ pub(super) struct RangeCopy {
     /// its primary started with. The copy is sure to have all writes up to this one. Of later writes it has
     /// some of its own and some of its primary's.
     rewound_to: Option<Seq>,
+    /// The range's primary, unless the newest topology is a branch, and its replicas.
+    pub(super) decided_primary: Option<Address>,
+    pub(super) replicas: CopyList,
+    pub(super) gaps: Gaps,
+    /// The last term whose primary was asked to merge it.
+    merged_in: Term,
+    /// What this node has invalidated as the primary in a branch.
+    pub(super) unsaved: Option<Box<Invalidations>>,
+    /// Earlier invalidations that the range's primary has not confirmed yet, the oldest first.
+    pub(super) discarded: Vec<Invalidations>,
 }
 
 /// Whether a copy holds something, and what it has agreed on with its primary. `has_answer` means that it
@@ -67,6 +83,10 @@ pub(super) enum State {
     Emptying { cursor: u64 },
     /// It holds something, and follows nobody yet.
     Idle,
+    /// It may have writes that its primary lacks. It answers this offer only after they are merged.
+    Late { offer: Option<Box<(Seq, History)>> },
+    /// It needs a full sync. Until its turn comes it keeps what it has, in case its primary dies.
+    Outdated,
     /// It asks for the keys that were written here after `from`, where its history and the offered one part.
     /// `is_listed` means that the present pass over the log includes this copy.
     Rewinding {
@@ -124,20 +144,33 @@ impl RangeCopy {
             head: Seq(0),
             announced: Seq(0),
             floor: Seq(0),
+            swept_at: Seq(0),
             log_start: LogOffset(0),
             rewound_at: LogOffset(0),
             rewound_to: None,
+            decided_primary: None,
+            replicas: CopyList::new(),
+            gaps: Gaps::default(),
+            merged_in: Term::default(),
+            unsaved: None,
+            discarded: Vec::new(),
         }
     }
 
     /// How far it is, without writes of a void branch. `None` if it is stale, or holds no write of a decided
     /// primary.
     pub(super) fn position(&self) -> Option<CopyPosition> {
-        if self.freshness != Freshness::Current {
-            return None;
-        }
+        (self.freshness == Freshness::Current)
+            .then(|| self.position_by(|fork| self.counts(fork)))?
+    }
+
+    fn counts(&self, fork: &Fork) -> bool {
+        !fork.is_branch || self.branch == Some(fork.primary_term.term)
+    }
+
+    #[inline]
+    fn position_by(&self, counts: impl Fn(&Fork) -> bool) -> Option<CopyPosition> {
         let (history, seq) = self.certain();
-        let counts = |fork: &Fork| !fork.is_branch || self.branch == Some(fork.primary_term.term);
         let last = history.forks().iter().rposition(counts)?;
         Some(CopyPosition {
             range: self.range,
@@ -147,14 +180,29 @@ impl RangeCopy {
         })
     }
 
-    /// The same, for choosing a new primary: a copy that started empty in a branch has term 0, and so comes
-    /// after complete copies with writes of a decided primary.
-    pub(super) fn position_as_candidate(&self) -> Option<CopyPosition> {
-        let mut position = self.position()?;
-        if !self.is_of_decided() {
-            position.term = Epoch(0);
-        }
-        Some(position)
+    /// How far it is, for choosing a new primary. A copy that started empty in a branch has term 0.
+    pub(super) fn position_as_candidate(
+        &self,
+        epoch: Epoch,
+        are_stale_overdue: bool,
+    ) -> Option<Position> {
+        // Until the next decision, no other side can have discarded that branch.
+        let has_saved_branch = self.saved_branch() == Some(epoch);
+        let position = self.position_by(|fork| has_saved_branch || self.counts(fork))?;
+        Some(Position {
+            range: self.range,
+            term: if self.is_of_decided() {
+                position.term
+            } else {
+                Epoch(0)
+            },
+            seq: position.seq,
+            is_complete: position.is_complete && !(are_stale_overdue && self.is_stale()),
+            is_branch_primary: has_saved_branch,
+            is_stale: self.is_stale()
+                || self.is_of_decided()
+                    && self.branch.is_some_and(|epoch| self.gaps.ends_after(epoch)),
+        })
     }
 
     /// Whether it holds writes of a decided primary.
@@ -220,8 +268,9 @@ impl RangeCopy {
         self.state = state;
         self.completeness = Completeness::Incomplete;
         (self.freshness, self.is_restored) = (Freshness::Current, false);
-        self.history = History::default();
+        (self.history, self.gaps) = (History::default(), Gaps::default());
         (self.seq, self.head, self.floor) = (Seq(0), Seq(0), Seq(0));
+        self.swept_at = Seq(0);
         (self.announced, self.rewound_to) = (Seq(0), None);
     }
 
@@ -249,7 +298,7 @@ impl RangeCopy {
                 let is_blank = self.history.forks().is_empty() && self.head == Seq(0);
                 self.completeness == Completeness::Incomplete && counts_whole && is_blank
             }
-            State::Idle => true,
+            State::Idle | State::Late { .. } | State::Outdated => true,
             State::Rewinding { .. } => self.is_complete(),
             State::CatchingUp { .. } => self.is_complete() && self.rewound_to.is_some(),
             // A part of a full sync is dropped when the range is offered.
@@ -264,7 +313,7 @@ impl RangeCopy {
             }
             Assignment::Replica { .. } | Assignment::Learner { .. } => true,
             Assignment::None | Assignment::LeftOut => {
-                !self.has_content() || self.state == State::Idle
+                !self.has_content() || self.state == State::Idle || self.is_late()
             }
         };
         assert!(is_assigned, "{self:?}");

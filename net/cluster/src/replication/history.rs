@@ -42,6 +42,17 @@ pub struct Fork {
     pub is_branch: bool,
 }
 
+impl Fork {
+    /// The first decided term that can have its writes. A branch has the epoch that it grew from.
+    pub(super) fn first_term(&self) -> Term {
+        if self.is_branch {
+            self.primary_term.term.next()
+        } else {
+            self.primary_term.term
+        }
+    }
+}
+
 /// The last primary terms of a copy, the oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History(ArrayVec<Fork, FORKS_MAX>);
@@ -51,6 +62,15 @@ impl History {
     pub fn new(forks: &[Fork]) -> Self {
         let skipped = forks.len().saturating_sub(FORKS_MAX);
         Self(forks[skipped..].iter().copied().collect())
+    }
+
+    /// The epoch of the branch that made the write `seq`, if one did and it is the last.
+    pub fn written_branch(&self, seq: Seq) -> Option<Term> {
+        let branches = self.forks().iter().rev().take_while(|fork| fork.is_branch);
+        branches
+            .filter(|fork| seq > fork.start)
+            .map(|fork| fork.primary_term.term)
+            .max()
     }
 
     /// All that is remembered, the oldest first.
@@ -104,6 +124,15 @@ impl History {
         })?;
         let end = self.end(position, seq);
         Some(end.min(other.end(other_position, other_seq)))
+    }
+
+    /// The last write of a primary term in a copy that has everything up to `seq`; `None` if it has none.
+    pub(super) fn end_of(&self, primary_term: PrimaryTerm, seq: Seq) -> Option<Seq> {
+        let position = self
+            .0
+            .iter()
+            .rposition(|fork| fork.primary_term == primary_term)?;
+        Some(self.end(position, seq))
     }
 
     /// The last write of the primary term at `position` in a copy that has everything up to `seq`.

@@ -102,9 +102,19 @@ impl Replication {
     /// Adds to `unsaved` what is lost if `next` is installed, or without it if this node stops.
     pub fn count_unsaved(&self, next: Option<&Topology>, unsaved: &mut Unsaved) {
         let own = self.own.core.node;
+        let is_admitted = next.is_some_and(|next| {
+            next.branch().is_none() && next.is_life_of(own, self.own.incarnation)
+        });
         for (place, copy) in self.copies.iter().enumerate() {
             let heir = next.map(|next| next.copies(copy.range).primary);
+            if is_admitted && heir != Some(own) && copy.is_saved_empty_start() {
+                unsaved.writes += copy.seq.0;
+            }
             if !copy.is_primary() || heir == Some(own) || copy.seq.0 == 0 {
+                continue;
+            }
+            if let Some(in_branch) = copy.unsaved.as_ref().filter(|_| next.is_some()) {
+                unsaved.writes += copy.seq.0.saturating_sub(in_branch.after.0);
                 continue;
             }
             // If this node has missed topologies, the range may have moved on from the follower that took it over.
@@ -135,6 +145,15 @@ impl Replication {
                 .iter()
                 .map(|one| behind(one.range, one.acked))
                 .sum();
+            let is_replica = |range| {
+                self.copies
+                    .get(range)
+                    .is_some_and(|copy| copy.replicas.contains(&sender.core().node))
+            };
+            let lacking = followed
+                .iter()
+                .filter_map(|one| one.lacking_since().filter(|_| is_replica(one.range)));
+            let since = lacking.chain((entries > 0).then(|| sender.covered())).min();
             Lag {
                 follower: sender.to,
                 is_connected: sender.is_connected,
@@ -142,11 +161,7 @@ impl Replication {
                 incomplete: followed.iter().filter(|one| !one.is_complete).count(),
                 entries,
                 bytes: entries * sender.entry_bytes_mean(),
-                ms: if entries == 0 {
-                    0
-                } else {
-                    now.ms_since(sender.covered())
-                },
+                ms: since.map_or(0, |at| now.ms_since(at)),
             }
         })
     }

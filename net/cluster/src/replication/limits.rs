@@ -11,6 +11,8 @@ pub struct Limits {
     pub window_bytes_max: usize,
     /// Most bytes a second of full syncs, so that clients don't wait for them. `u64::MAX` is no limit.
     pub sync_bytes_per_second: u64,
+    /// Memory for the keys that are written while a range has a gap or no quorum. With 0, nothing is merged.
+    pub changed_keys_bytes_max: usize,
 }
 
 /// The log takes this fraction of a core's memory by default.
@@ -119,11 +121,44 @@ pub const FORKS_MAX: usize = 8;
 /// What a batch's entry costs beside its key and value: an estimate, for windows and lags.
 pub const ENTRY_OVERHEAD_BYTES: usize = 24;
 
+/// Gaps that a copy remembers.
+pub const GAPS_MAX: usize = 4;
+/// How long changed keys are tracked behind a gap, if the range has an older copy's keys.
+pub const TRACKED_MS: u64 = 15 * 60_000;
+/// How long they are tracked if it went on empty or half filled.
+pub const TRACKED_EMPTY_MS: u64 = 24 * 60 * 60_000;
+/// How often the ages of gaps are looked at.
+pub const TRACKING_CHECKED_MS: u64 = 1_000;
+/// The changed keys that a core writes into a snapshot, at most.
+pub const SAVED_CHANGED_KEYS_BYTES_MAX: usize = 256 * 1024;
+/// Patterns that a set of changed keys has, at most. Each key of the range is matched against all.
+pub const CHANGED_PATTERNS_MAX: usize = 256;
+/// Sets of invalidations that a range keeps apart. Later ones are added to the last.
+pub const DISCARDED_MAX: usize = 3;
+/// Flushes and patterns that wait to be sent to one follower. It does not get further ones.
+pub const UNSENT_INVALIDATIONS_MAX: usize = 8 * 1024;
+/// Ranges that a core merges at a time.
+pub const MERGES_AT_ONCE: usize = 32;
+/// A request of a merge ends with the record or entry that reaches this many bytes.
+pub const MERGE_STEP_BYTES: usize = 8 * 1024;
+/// A request of a merge is repeated after this time. The wait doubles each time,
+pub const MERGE_RESEND_MS: u64 = 50;
+/// up to this.
+pub const MERGE_RESEND_MS_MAX: u64 = 1_000;
+/// How long the end of a merge waits for the replicas. One without room may never catch up.
+pub const MERGE_CONFIRM_MS_MAX: u64 = 5_000;
+/// Of a core's stale copies that need a full sync, this fraction is emptied at a time.
+pub const REFILLED_DIVISOR: usize = 64;
+/// At least so many are, to keep their primaries busy.
+pub const REFILLED_MIN: usize = 4;
+
 impl Limits {
     /// The default limits for a core with this much memory.
     pub fn for_memory(memory_bytes: usize) -> Self {
+        let log_bytes_max = (memory_bytes / LOG_MEMORY_DIVISOR).clamp(LOG_BYTES_MIN, LOG_BYTES_MAX);
         Self {
-            log_bytes_max: (memory_bytes / LOG_MEMORY_DIVISOR).clamp(LOG_BYTES_MIN, LOG_BYTES_MAX),
+            log_bytes_max,
+            changed_keys_bytes_max: log_bytes_max,
             log_age_ms_max: LOG_AGE_MS_MAX,
             window_bytes_max: WINDOW_BYTES_MAX,
             sync_bytes_per_second: SYNC_BYTES_PER_SECOND,

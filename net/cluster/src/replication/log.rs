@@ -68,8 +68,8 @@ pub struct Log {
     head: u64,
     age_ms_max: u64,
     marks: VecDeque<(Time, u64)>,
-    /// `JOINED` for the next entry, or 0.
-    joined: u16,
+    /// `JOINED` and `SPARES` for the next entry.
+    next_flags: u16,
 }
 
 /// Range, seq and the length of the key.
@@ -80,6 +80,8 @@ const FLUSHED: u16 = u16::MAX;
 const FLUSHED_DATABASE: u16 = 0xFE00;
 /// Set in a key's length: an effect follows the key.
 const EDITED: u16 = 1 << 15;
+/// Set in a range: the write does not make other values of its key wrong.
+const SPARES: u16 = 1 << 13;
 /// Set in a range: the key was deleted.
 const DELETED: u16 = 1 << 14;
 /// Set in a range: the entry is of the same command as the one before.
@@ -104,7 +106,7 @@ impl Log {
             head: 0,
             age_ms_max,
             marks: VecDeque::new(),
-            joined: 0,
+            next_flags: 0,
         }
     }
 
@@ -153,7 +155,7 @@ impl Log {
         } else {
             0
         };
-        let range = entry.range.index() | deleted | std::mem::take(&mut self.joined);
+        let range = entry.range.index() | deleted | std::mem::take(&mut self.next_flags);
         header[..2].copy_from_slice(&range.to_le_bytes());
         header[2..10].copy_from_slice(&entry.seq.0.to_le_bytes());
         header[10..].copy_from_slice(&length.to_le_bytes());
@@ -175,15 +177,30 @@ impl Log {
     /// Notes that the next entry is of the same command as the last.
     #[inline]
     pub fn join_next(&mut self) {
-        self.joined = JOINED;
+        self.next_flags |= JOINED;
+    }
+
+    /// Notes that the next entry is no invalidation.
+    #[inline]
+    pub(super) fn spare_next(&mut self) {
+        self.next_flags |= SPARES;
+    }
+
+    /// Whether the entry at `offset` is an invalidation.
+    pub(super) fn invalidates(&self, offset: LogOffset) -> bool {
+        self.flags_at(offset) & SPARES == 0
     }
 
     /// Whether there is an entry at `offset`, and it is of the same command as the one before.
     pub fn is_joined(&self, offset: LogOffset) -> bool {
+        offset.0 < self.head && self.flags_at(offset) & JOINED != 0
+    }
+
+    #[inline]
+    fn flags_at(&self, offset: LogOffset) -> u16 {
         let place = self.place(offset.0);
         let place = if self.is_skip(place) { 0 } else { place };
-        let range = u16::from_le_bytes([self.ring[place], self.ring[place + 1]]);
-        offset.0 < self.head && range & JOINED != 0
+        u16::from_le_bytes([self.ring[place], self.ring[place + 1]])
     }
 
     /// Whether the command of the entry at `offset` has other entries.
@@ -194,11 +211,19 @@ impl Log {
                 .is_some_and(|(_, next)| self.is_joined(next))
     }
 
-    /// Drops entries that are too old.
-    pub fn expire(&mut self, now: Time, mut dropped: impl FnMut(Range, Seq)) {
+    /// Drops entries that are too old, but none from `first_needed` on.
+    pub fn expire(
+        &mut self,
+        now: Time,
+        first_needed: impl Fn() -> Option<LogOffset>,
+        mut dropped: impl FnMut(Range, Seq),
+    ) {
         // What was appended from the second mark on is at least as young as that mark.
         while self.marks.len() > 1 && now.ms_since(self.marks[1].0) >= self.age_ms_max {
             let end = self.marks[1].1;
+            if first_needed().is_some_and(|first| first.0 < end) {
+                return;
+            }
             while self.oldest < end {
                 self.drop_oldest(&mut dropped);
             }
@@ -222,7 +247,7 @@ impl Log {
         }
         let header = &self.ring[place..place + HEADER_BYTES];
         let marked_range = u16::from_le_bytes([header[0], header[1]]);
-        let range = Range::from_index(marked_range & !(JOINED | DELETED))
+        let range = Range::from_index(marked_range & !(JOINED | DELETED | SPARES))
             .expect("it was appended as a range");
         let seq = header[2..10].try_into().expect("eight bytes");
         let length = u16::from_le_bytes([header[10], header[11]]);
@@ -407,7 +432,7 @@ mod tests {
                 let entry = LogEntry { range, seq: Seq(seq), kind };
                 log.append(&entry, now, |range, seq| gone.push((range.index(), seq.0)));
                 model.push_back((range.index(), seq, key, now));
-                log.expire(now, |range, seq| gone.push((range.index(), seq.0)));
+                log.expire(now, || None, |range, seq| gone.push((range.index(), seq.0)));
                 for (range, seq) in gone.drain(..) {
                     let (first_range, first_seq, ..) = model.pop_front().expect("it was appended");
                     prop_assert_eq!((range, seq), (first_range, first_seq));

@@ -5,18 +5,19 @@
 //!
 //! | when | call |
 //! |---|---|
-//! | a topology was decided | `handle_topology` |
+//! | a topology was decided | `collect_invalidations`, `handle_topology` |
 //! | a promise was given | `seal`, `positions` |
 //! | a command is about to replace or delete a key | `pin_if_sending` |
 //! | a command, script or transaction that may write begins | `begin_command` |
-//! | a command changed a key | `log_change`, `log_deletion` or `log_effect`; FLUSHALL: `log_flush` |
+//! | a command changed a key | `log_change`, `log_deletion` or `log_effect`; FLUSHALL: `log_flush`; and `track` |
 //! | a command read a key | `note_read` |
 //! | a connection to a follower's core opens, closes | `handle_connected`, `handle_disconnected` |
 //! | it can take bytes | `poll_batch`, until it gives none |
 //! | messages of that core arrive | `begin_control`, `handle_control` for each message |
 //! | a batch of a primary's core arrives | `begin_batch`, `handle_entry` for each entry, `end_batch` |
 //! | that connection can take bytes | `poll_control`; when it closes, `handle_source_closed` |
-//! | at the turn's end and on every tick | `advance` |
+//! | a message of a merge arrives | `handle_merge` |
+//! | at the turn's end and on every tick | `advance`, `poll_merges` |
 
 mod codec;
 mod copies;
@@ -29,6 +30,7 @@ mod key_set;
 mod lag;
 pub mod limits;
 mod log;
+mod merge;
 mod message;
 mod primaries;
 mod receipts;
@@ -54,6 +56,7 @@ pub use limits::{
     SET_BYTES_MAX, SET_PARTS_MAX,
 };
 pub use log::{Log, LogEntry, LogKind, LogOffset};
+pub use merge::{KeyChange, MergeStore, Reach, Scope, SendMerge};
 pub use message::{
     Address, Control, ControlSink, CopyPosition, Entry, EntryKind, EntrySink, Header, Lane,
     RemoteCore, StartFrom, Tail,

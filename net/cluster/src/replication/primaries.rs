@@ -2,7 +2,9 @@
 
 use super::copy::RangeCopy;
 use super::source::{ApplyContext, Source};
-use super::{Address, ControlSink, Entry, Header, RemoteCore, Replication, Store, Verdict};
+use super::{
+    Address, ControlSink, Entry, EntryKind, Header, RemoteCore, Replication, Store, Verdict,
+};
 use crate::{Bug, FormatLevel, NodeId, RangeSet, Time};
 
 impl Replication {
@@ -66,6 +68,8 @@ impl Replication {
     pub fn handle_entry(&mut self, entry: &Entry<'_>, store: &mut dyn Store, now: Time) {
         let position = self.applying.expect("a batch was begun");
         let mut context = ApplyContext {
+            can_merge: self.can_merge(),
+            concerns_merge: false,
             copies: &mut self.copies,
             log: &mut self.log,
             touches: &mut self.touches,
@@ -74,6 +78,15 @@ impl Replication {
             may_ask: self.format_level >= FormatLevel::EFFECTS,
         };
         self.sources[position].apply(entry, &mut context);
+        if context.concerns_merge {
+            match entry.kind {
+                EntryKind::Gap { part } => self.apply_gap_part(entry.range, part),
+                EntryKind::Invalidate { records } => {
+                    super::merge::follow_invalidation(entry.range, records, store);
+                }
+                _ => self.plan_late_copy(entry.range),
+            }
+        }
         if cfg!(debug_assertions) && !Bug::IgnoresTerms.is_on() {
             let copy = self.copies.get(entry.range);
             copy.into_iter().for_each(RangeCopy::check_integrity);

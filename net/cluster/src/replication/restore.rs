@@ -2,16 +2,20 @@
 //!
 //! ```text
 //! copy:  range u16 | seq u64 | head u64 | history
+//! gaps:  FF FF "gaps" | for each part: range u16 | length u32 | part
 //! ```
-//! A restored copy is like that of a node that was removed: it follows a primary from where it was, if that one's log
-//! reaches back. It must not become a primary before that, since keys may have been deleted meanwhile. The exception is
-//! a cluster that has restarted as a whole.
+//! Earlier releases stop reading at what is no range. A restored copy is stale, like that of a node that was removed: it follows a
+//! primary from where it was, and leads only if no better copy is there.
 
-use super::codec::{decode_history, encode_history};
-use super::copy::RangeCopy;
+use super::codec::{decode_history, decode_value, encode_history, encode_value};
+use super::copy::{Completeness, RangeCopy};
+use super::limits::{PART_BYTES_MAX, SAVED_CHANGED_KEYS_BYTES_MAX};
+use super::merge::GapCursor;
 use super::{History, Replication};
 use crate::message::Field;
-use crate::{Range, Seq};
+use crate::{Range, RangeSet, Seq, Topology};
+
+const GAPS_MARK: &[u8] = b"gaps";
 
 /// How far a copy was when it was saved.
 pub struct SavedCopy {
@@ -27,16 +31,18 @@ pub struct SavedCopy {
 impl SavedCopy {
     /// Reads what [`Replication::encode_copies`] has written.
     pub fn decode_all(mut input: &[u8]) -> impl Iterator<Item = Self> {
-        std::iter::from_fn(move || {
-            let range = Range::read(&mut input).ok()?;
-            let [seq, head] = [(); 2].map(|()| Seq::read(&mut input).ok());
-            let history = History::new(&decode_history(&mut input).ok()?);
-            Some(Self {
-                range,
-                history,
-                seq: seq?,
-                head: head.max(seq)?,
-            })
+        std::iter::from_fn(move || Self::decode(&mut input))
+    }
+
+    fn decode(input: &mut &[u8]) -> Option<Self> {
+        let range = Range::read(input).ok()?;
+        let (seq, head): (Seq, Seq) = Field::read(input).ok()?;
+        let history = History::new(&decode_history(input).ok()?);
+        Some(Self {
+            range,
+            history,
+            seq,
+            head: head.max(seq),
         })
     }
 }
@@ -59,19 +65,52 @@ impl Replication {
             copy.head.write(out);
             encode_history(copy.history.forks(), out);
         }
+        self.encode_gaps(out);
     }
 
-    /// Takes those of the encoded copies that are at home here. There must have been no topology yet.
-    pub fn restore_copies(&mut self, input: &[u8]) {
-        for SavedCopy {
-            range,
-            history,
-            seq,
-            head,
-        } in SavedCopy::decode_all(input)
-        {
-            if let Some(copy) = self.copies.get_mut(range) {
-                copy.restore(history, seq, head);
+    fn encode_gaps(&self, out: &mut Vec<u8>) {
+        let (mut parts, all) = (
+            Vec::new(),
+            self.copies.iter().filter(|copy| !copy.gaps.is_empty()),
+        );
+        for copy in all {
+            let fits =
+                copy.gaps.heap_bytes() <= SAVED_CHANGED_KEYS_BYTES_MAX.saturating_sub(parts.len());
+            let (gaps, mut cursor) = (
+                if fits {
+                    &copy.gaps
+                } else {
+                    &copy.gaps.overflowed()
+                },
+                GapCursor::default(),
+            );
+            while let Some(part) = gaps.read(&mut cursor) {
+                copy.range.write(&mut parts);
+                encode_value(&part, &mut parts);
+            }
+        }
+        if !parts.is_empty() {
+            u16::MAX.write(out);
+            out.extend(GAPS_MARK.iter().chain(&parts));
+        }
+    }
+
+    /// Takes those of the encoded copies that are at home here. There must have been no topology yet. `is_final`: this node
+    /// has stopped with them.
+    pub fn restore_copies(&mut self, mut input: &[u8], is_final: bool) {
+        self.is_snapshot_final = is_final;
+        while let Some(saved) = SavedCopy::decode(&mut input) {
+            if let Some(copy) = self.copies.get_mut(saved.range) {
+                copy.restore(saved.history, saved.seq, saved.head);
+            }
+        }
+        let mut parts = input.strip_prefix(GAPS_MARK).unwrap_or_default();
+        while let (Ok(range), Ok(part)) = (
+            Range::read(&mut parts),
+            decode_value(&mut parts, PART_BYTES_MAX),
+        ) {
+            if self.is_restored(range) {
+                self.apply_gap_part(range, part);
             }
         }
     }
@@ -81,14 +120,39 @@ impl Replication {
         self.copies.get(range).is_some_and(|copy| copy.is_restored)
     }
 
+    /// Whether a topology makes a copy from the snapshot a primary.
+    pub fn promotes_restored(&self, topology: &Topology) -> bool {
+        let own = self.own.core.node;
+        topology.is_life_of(own, self.own.incarnation)
+            && self
+                .copies
+                .iter()
+                .any(|copy| copy.is_restored && topology.copies(copy.range).primary == own)
+    }
+
     /// Notes that the items of some restored copies are gone.
     pub fn forget_restored(&mut self, is_gone: impl Fn(Range) -> bool) {
         let gone = self.copies.iter_mut().filter(|copy| is_gone(copy.range));
         gone.for_each(|copy| copy.set_empty());
     }
 
-    /// Notes that no member has newer data than that of snapshots.
-    pub fn trust_restored(&mut self) {
-        (self.copies.iter_mut()).for_each(|copy| copy.is_restored = false);
+    /// Notes that some items of these restored copies were left out, so that any complete copy is better.
+    pub fn mark_incomplete(&mut self, ranges: &RangeSet) {
+        for copy in self
+            .copies
+            .iter_mut()
+            .filter(|copy| ranges.contains(copy.range))
+        {
+            copy.completeness = Completeness::Incomplete;
+        }
+    }
+
+    /// The ranges of which it has a complete copy, however old.
+    pub fn complete_ranges(&self) -> RangeSet {
+        self.copies
+            .iter()
+            .filter(|copy| copy.is_complete())
+            .map(|copy| copy.range)
+            .collect()
     }
 }

@@ -3,15 +3,17 @@
 use super::copies::Copies;
 use super::copy::{RangeCopy, Role};
 use super::key_set::KeySet;
+use super::merge::Merges;
 use super::sender::{FollowerSender, SyncPermit};
 use super::source::Source;
 use super::touches::Touches;
 use super::{
     Address, CopyPosition, Effect, Limits, Log, LogEntry, LogKind, RemoteCore, Stamp, Store,
 };
+use crate::message::Position;
 use crate::{
-    Bug, Epoch, FormatLevel, HomeTable, Incarnation, NodeId, Range, RangeSet, Seq, ShardIndex,
-    Term, Time, Topology,
+    Bug, ClusterId, Epoch, FormatLevel, HomeTable, Incarnation, NodeId, Range, RangeSet, Seq,
+    ShardIndex, Term, Time, Topology,
 };
 
 /// A write, as its range's primary numbered it.
@@ -36,6 +38,27 @@ pub struct Counts {
     pub full_syncs: u64,
     /// Writes that copies knew they lacked when they became primaries.
     pub writes_behind: u64,
+    /// Ranges that went on here from a stale copy, such as a snapshot from before a crash.
+    pub rolled_back_ranges: u64,
+    /// Cached values that were dropped here because another node had deleted or replaced them.
+    pub invalidated_keys: u64,
+    /// Keys that were stored here from other nodes' late copies.
+    pub merged_keys: u64,
+    /// Keys of this node's late copies that were given up, although nobody else may have what they had.
+    pub unmerged_keys: u64,
+}
+
+impl std::ops::AddAssign for Counts {
+    fn add_assign(&mut self, other: Self) {
+        self.divergent_keys += other.divergent_keys;
+        self.refused_batches += other.refused_batches;
+        self.full_syncs += other.full_syncs;
+        self.writes_behind += other.writes_behind;
+        self.rolled_back_ranges += other.rolled_back_ranges;
+        self.invalidated_keys += other.invalidated_keys;
+        self.merged_keys += other.merged_keys;
+        self.unmerged_keys += other.unmerged_keys;
+    }
 }
 
 /// One core's replication. See the module for the order of calls.
@@ -60,6 +83,10 @@ pub struct Replication {
     pub(super) primary_terms_count: u64,
     pub(super) keys: KeySet,
     pub(super) counts: Counts,
+    pub(super) merges: Merges,
+    pub(super) cluster: Option<ClusterId>,
+    /// No write has followed the snapshot of the restored copies on this node.
+    pub(super) is_snapshot_final: bool,
     /// The source whose batch is being applied, and the sender whose messages are being taken.
     pub(super) applying: Option<usize>,
     pub(super) hearing: Option<usize>,
@@ -99,6 +126,9 @@ impl Replication {
             primary_terms_count: 0,
             keys: KeySet::new(),
             counts: Counts::default(),
+            merges: Merges::default(),
+            cluster: None,
+            is_snapshot_final: false,
             applying: None,
             hearing: None,
             heard_epoch: Epoch(0),
@@ -109,6 +139,12 @@ impl Replication {
     #[inline]
     pub fn begin_command(&mut self) {
         self.has_logged = Some(false);
+    }
+
+    /// Notes that the next write is no invalidation: if it is discarded, other values of its key may stay.
+    #[inline]
+    pub fn spare_other_copies(&mut self) {
+        self.log.spare_next();
     }
 
     /// Notes that a command deleted a key.
@@ -247,19 +283,37 @@ impl Replication {
 
     /// The positions of the copies that are held here, among `ranges`, as a promise tells them. A copy that
     /// started empty in a branch has term 0.
-    pub fn positions(
-        &self,
-        ranges: impl Iterator<Item = Range>,
-    ) -> impl Iterator<Item = CopyPosition> {
-        ranges.filter_map(|range| self.copies.get(range)?.position_as_candidate())
+    pub fn positions(&self, ranges: impl Iterator<Item = Range>) -> impl Iterator<Item = Position> {
+        ranges
+            .filter_map(|range| {
+                self.copies
+                    .get(range)?
+                    .position_as_candidate(self.epoch, self.merges.overdue_ms > 0)
+            })
+            .filter(|position| !position.is_stale || self.format_level >= FormatLevel::MERGES)
     }
 
     /// Does some of the remaining work: drops copies that were given up, and old entries of the log. True if
     /// there is more, here or in `poll_control`.
     pub fn advance(&mut self, store: &mut dyn Store, now: Time) -> bool {
-        let copies = &mut self.copies;
-        self.log
-            .expire(now, |range, seq| copies.note_dropped(range, seq));
+        // If this node is deposed, the entries that its followers lack tell what it has invalidated.
+        let (can_merge, copies) = (self.can_merge(), &mut self.copies);
+        let first_needed = || {
+            self.senders
+                .iter()
+                .map(FollowerSender::first_unacknowledged)
+                .min()
+                .filter(|_| can_merge)
+        };
+        self.log.expire(now, first_needed, |range, seq| {
+            copies.note_dropped(range, seq);
+        });
+        if self.is_tracking() {
+            self.advance_tracking(now);
+        }
+        if self.copies.has_outdated() {
+            self.copies.empty_outdated(self.lacks_room());
+        }
         self.touches.advance(store.items_count(), now);
         for sender in &mut self.senders {
             if sender.tick(self.epoch, now) {

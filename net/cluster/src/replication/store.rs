@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::limits::SYNC_ITEMS_PER_STEP;
 use super::receipts::Receipts;
 use super::{LogOffset, Stamp};
 use crate::Range;
@@ -78,6 +79,11 @@ pub enum Wanted {
 
 /// A core's items at one moment. What replication calls a key also tells the item's database, in a way that only the store knows.
 pub trait Store {
+    /// The same store, if it can take part in merges.
+    fn for_merges(&mut self) -> Option<&mut dyn super::MergeStore> {
+        None
+    }
+
     /// Visits a key's live item; false if there is none. Does not count as a use.
     fn read(&self, range: Range, key: &[u8], visit: &mut dyn FnMut(ItemView<'_>)) -> bool;
 
@@ -181,6 +187,15 @@ pub trait Store {
         count: usize,
         visit: &mut dyn FnMut(ItemView<'_>),
     ) -> u64;
+
+    /// The keys of one step of [`walk_range`](Self::walk_range), and the cursor to go on with.
+    fn names_from(&self, range: Range, cursor: u64) -> (Vec<Box<[u8]>>, u64) {
+        let mut names = Vec::new();
+        let next = self.walk_range(range, cursor, SYNC_ITEMS_PER_STEP, &mut |item| {
+            names.push(item.key.into());
+        });
+        (names, next)
+    }
 
     /// Drops items of a range, `count` or somewhat more; gives the cursor to go on with. 0 starts and
     /// ends. With a `label`, only those of one database.

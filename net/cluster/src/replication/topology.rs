@@ -2,19 +2,23 @@
 //!
 //! | was | is | the copy |
 //! |---|---|---|
-//! | anything | primary of a new term | counts as it is; a primary term begins |
+//! | anything | primary of a new term | counts as it is; a primary term begins, behind a gap if the copy is stale or incomplete |
 //! | primary | follower | goes on from where its log and the winner's history part |
 //! | follower | follower of another primary or term | the same |
-//! | anything | none | is dropped in steps; kept if the node is no member any more, as a base for its return |
+//! | anything | none | is dropped in steps, after a merge if it is late; kept if the node is no member any more, as a base for its return |
 //! | anything | none, in a branch | is kept as it is if it is whole: the branch has another primary, and did without it |
 
 use super::copies::Copies as HeldCopies;
-use super::copy::{Assignment, RangeCopy, Role};
+use super::copy::{Assignment, RangeCopy, Role, State};
+use super::merge::Invalidations;
 use super::sender::FollowerSender;
 use super::source::Source;
 use super::{Address, PrimaryTerm, RemoteCore, Replication, Store};
 use crate::topology::{Copies, Member};
-use crate::{NodeId, Range, RangeSet, Seq, ShardIndex, Term, Topology};
+use crate::{Epoch, NodeId, Range, RangeSet, Seq, ShardIndex, Term, Topology};
+
+/// That of a cluster's founder, before which there were no writes.
+const FIRST_TERM: Term = Epoch(1);
 
 fn address(member: &Member, range: Range) -> Address {
     Address {
@@ -56,74 +60,27 @@ impl Replication {
         }
         self.sealed.clear();
         (self.applying, self.hearing) = (None, None);
-        let own = self.own;
-        // If the topology doesn't name this start of the node, it gives it no copies.
-        let is_member = topology.is_life_of(own.core.node, own.incarnation);
-        let log_head = self.log.head();
-        let (mut given_up, mut promoted) = (Vec::new(), RangeSet::EMPTY);
+        // An adopted branch is a new cluster, to which no node of the old one returns.
+        if self
+            .cluster
+            .replace(topology.cluster())
+            .is_some_and(|old| old != topology.cluster())
+        {
+            self.copies
+                .iter_mut()
+                .for_each(|copy| copy.gaps.truncate(Term::default()));
+        }
+        let mut promoted = RangeSet::EMPTY;
         self.primary_ranges = RangeSet::EMPTY;
-        for copy in self.copies.iter_mut() {
-            let copies = topology.copies(copy.range);
-            let role = if is_member {
-                role_of(copies, own.core.node)
-            } else {
-                Role::None
-            };
-            let is_same_term = copy.term == copies.term;
-            copy.term = copies.term;
-            copy.branch = topology.branch().map(|_| topology.epoch());
-            if copy.branch.is_none() {
-                copy.note_decided(copies.primary);
-            }
-            let source = || {
-                let primary = topology.member(copies.primary);
-                address(primary.expect("primaries are members"), copy.range)
-            };
-            let is_kept = match role {
-                Role::Primary => {
-                    self.primary_ranges.insert(copy.range);
-                    let primary_term = |number| PrimaryTerm {
-                        term: copies.term,
-                        primary: own.core.node,
-                        incarnation: own.incarnation,
-                        number,
-                    };
-                    let last = copy.history.last().map(|fork| fork.primary_term);
-                    if !copy.is_primary()
-                        || last.is_none_or(|last| last != primary_term(last.number))
-                    {
-                        self.counts.writes_behind += copy.announced.0.saturating_sub(copy.seq.0);
-                        if copy.is_restored {
-                            copy.begin_emptying();
-                        }
-                        // The rest of a copy that was given up must not come back.
-                        while copy.continue_emptying(store) {}
-                        self.primary_terms_count += 1;
-                        promoted.insert(copy.range);
-                        copy.become_primary(primary_term(self.primary_terms_count), log_head);
-                    }
-                    true
-                }
-                Role::Replica => {
-                    let source = source();
-                    copy.follow(Assignment::Replica { source }, is_same_term)
-                }
-                Role::Learner => {
-                    let source = source();
-                    copy.follow(Assignment::Learner { source }, is_same_term)
-                }
-                Role::None => copy.unassign(is_member),
-            };
-            if !is_same_term || role == Role::Primary {
-                copy.announced = Seq(0);
-            }
-            if !is_kept {
-                given_up.push(copy.range);
+        for place in 0..self.copies.count() {
+            let range = self.copies.at(place).range;
+            if self.assign(range, topology, has_skipped, store) {
+                promoted.insert(range);
             }
         }
-        for range in given_up {
-            self.copies.begin_emptying(range);
-        }
+        self.plan_merges();
+        self.count_tracking();
+        self.limit_tracking(self.limits.changed_keys_bytes_max);
         self.withdraw_receipts(&promoted, store);
         self.rebuild_senders(topology);
         if has_skipped {
@@ -144,6 +101,110 @@ impl Replication {
         if cfg!(debug_assertions) {
             self.check_integrity();
         }
+    }
+
+    /// Gives a copy its role. True if that begins a primary term.
+    fn assign(
+        &mut self,
+        range: Range,
+        topology: &Topology,
+        has_skipped: bool,
+        store: &mut dyn Store,
+    ) -> bool {
+        let (own, can_merge, copies) = (self.own, self.can_merge(), topology.copies(range));
+        // If the topology doesn't name this start of the node, it gives it no copies.
+        let is_member = topology.is_life_of(own.core.node, own.incarnation);
+        let role = if is_member {
+            role_of(copies, own.core.node)
+        } else {
+            Role::None
+        };
+        let source = address(
+            topology
+                .member(copies.primary)
+                .expect("primaries are members"),
+            range,
+        );
+        let copy = self.copies.get_mut(range).expect("it is at home here");
+        let had_last_term = copy.point().term == copy.term;
+        // A copy that has moved away with its hand-over has nothing that its successor lacks.
+        let is_moved = role == Role::None && had_last_term && !has_skipped && !copy.is_stale();
+        let (is_same_term, was_stale) = (copy.term == copies.term, copy.is_stale());
+        (copy.term, copy.branch) = (copies.term, topology.branch().map(|_| topology.epoch()));
+        copy.decided_primary = copy.branch.is_none().then_some(source);
+        copy.replicas.clone_from(&copies.replicas);
+        if copy.branch.is_none() {
+            copy.note_decided(copies.primary);
+        }
+        let is_kept = match role {
+            Role::Primary => return self.lead(range, had_last_term, store),
+            Role::Replica => copy.follow(Assignment::Replica { source }, is_same_term),
+            Role::Learner => copy.follow(Assignment::Learner { source }, is_same_term),
+            Role::None => copy.unassign(is_member),
+        };
+        if !is_same_term {
+            copy.announced = Seq(0);
+        }
+        if !is_kept
+            && can_merge
+            && !is_moved
+            && (was_stale || copy.branch.is_none())
+            && copy.may_be_wanted()
+        {
+            copy.state = State::Late { offer: None };
+        } else if !is_kept {
+            self.copies.begin_emptying(range);
+        }
+        false
+    }
+
+    /// Makes or keeps a copy the primary. True if that begins a primary term.
+    fn lead(&mut self, range: Range, had_last_term: bool, store: &mut dyn Store) -> bool {
+        self.primary_ranges.insert(range);
+        let (own, can_merge) = (self.own, self.can_merge());
+        let copy = self.copies.get_mut(range).expect("it is at home here");
+        let (term, last) = (copy.term, copy.history.last().map(|fork| fork.primary_term));
+        let primary_term = |number| PrimaryTerm {
+            term,
+            primary: own.core.node,
+            incarnation: own.incarnation,
+            number,
+        };
+        let is_new =
+            !copy.is_primary() || last.is_none_or(|last| last != primary_term(last.number));
+        if is_new {
+            self.counts.writes_behind += copy.announced.0.saturating_sub(copy.seq.0);
+            // The rest of a copy that was given up must not come back.
+            while copy.continue_emptying(store) {}
+            if copy.is_stale() && self.merges.overdue_ms > 0 {
+                self.counts.unmerged_keys += copy.drop_evictable(store);
+            }
+            let (is_complete, is_final) = (
+                copy.is_complete(),
+                copy.is_restored && self.is_snapshot_final && had_last_term,
+            );
+            let has_all = is_complete
+                && (!copy.is_stale() && !copy.is_late()
+                    || is_final && last.is_some_and(|last| last.primary == own.core.node));
+            self.counts.rolled_back_ranges += u64::from(if is_complete {
+                !has_all && !is_final
+            } else {
+                copy.is_of_decided() && copy.branch.is_none()
+            });
+            let gap_start = copy
+                .gap_start()
+                .filter(|_| can_merge && !has_all && !copy.is_primary() && term > FIRST_TERM);
+            self.primary_terms_count += 1;
+            copy.become_primary(primary_term(self.primary_terms_count), self.log.head());
+            if let Some((fork, point)) = copy.history.last().zip(gap_start) {
+                copy.gaps.open(point, is_complete, fork.first_term());
+            }
+        }
+        if copy.branch.is_some() && copy.unsaved.is_none() {
+            copy.unsaved = Some(Invalidations::after(copy.seq));
+        }
+        copy.announced = Seq(0);
+        is_new
     }
 
     /// Notes that the keys in all logs have lost their meaning, so that all followers must be filled again. To be called

@@ -7,6 +7,7 @@
 //! | run*, until they cover all ranges
 //!
 //! member: id u64 | incarnation u64 | cores u16 | weight u16 | zone length u8, bytes
+//!         | memory in MiB u32, if 0x80 is added to that length
 //! run:    ranges count u16 | term u64 | primary u16 | replicas count u8, u16* | learners count u8, u16*
 //! ```
 //! A run is a series of neighbouring ranges with the same copies and term. Its nodes are given by their
@@ -22,7 +23,8 @@ use crate::{ClusterId, Epoch, Incarnation, NodeId, RANGES_COUNT};
 
 const HEADER_BYTES: usize = 8 + 8 + 16 + 1 + 2;
 const WHOLE: u8 = 1 << 3;
-const MEMBER_BYTES_MAX: usize = 8 + 8 + 2 + 2 + 1 + ZONE_BYTES_MAX;
+const MEMBER_BYTES_MAX: usize = 8 + 8 + 2 + 2 + 1 + ZONE_BYTES_MAX + 4;
+const HAS_MEMORY: u8 = 0x80;
 const RUN_BYTES_MAX: usize = 2 + 8 + 2 + 2 * (1 + 2 * COPIES_MAX);
 
 /// Most bytes of an encoded topology.
@@ -141,8 +143,15 @@ pub(crate) fn encode_member(member: &Member, out: &mut Vec<u8>) {
     out.put_u16_le(member.cores);
     out.put_u16_le(member.weight);
     let zone = member.zone.as_str().as_bytes();
-    out.put_u8(u8::try_from(zone.len()).expect("at most ZONE_BYTES_MAX"));
+    out.put_u8(
+        u8::try_from(zone.len()).expect("at most ZONE_BYTES_MAX")
+            | member.memory_mib.map_or(0, |_| HAS_MEMORY),
+    );
     out.put_slice(zone);
+    member
+        .memory_mib
+        .into_iter()
+        .for_each(|mib| out.put_u32_le(mib));
 }
 
 pub(crate) fn decode_member(bytes: &mut &[u8]) -> Result<Member, TopologyError> {
@@ -150,9 +159,9 @@ pub(crate) fn decode_member(bytes: &mut &[u8]) -> Result<Member, TopologyError> 
     let incarnation = Incarnation(bytes.try_get_u64_le()?);
     let cores = bytes.try_get_u16_le()?;
     let weight = bytes.try_get_u16_le()?;
-    let zone_len = usize::from(bytes.try_get_u8()?);
+    let zone_len = bytes.try_get_u8()?;
     let (zone, rest) = bytes
-        .split_at_checked(zone_len)
+        .split_at_checked(usize::from(zone_len & !HAS_MEMORY))
         .ok_or(TopologyError::Truncated)?;
     *bytes = rest;
     let zone = str::from_utf8(zone).ok().map(Zone::new);
@@ -165,6 +174,9 @@ pub(crate) fn decode_member(bytes: &mut &[u8]) -> Result<Member, TopologyError> 
         cores,
         weight,
         zone,
+        memory_mib: (zone_len >= HAS_MEMORY)
+            .then(|| bytes.try_get_u32_le())
+            .transpose()?,
     })
 }
 
@@ -216,6 +228,7 @@ mod tests {
             incarnation: Incarnation(index),
             cores: 1 + u16::try_from(index % 5).expect("below 5"),
             weight: 2,
+            memory_mib: u32::try_from(index).ok().filter(|mib| mib % 3 != 1),
             zone: Zone::new(&format!("zone-{}", index % 3)).expect("short"),
         }
     }

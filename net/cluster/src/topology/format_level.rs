@@ -20,8 +20,12 @@ impl FormatLevel {
     pub const COMPRESSION: Self = Self::RECEIPTS;
     /// Shares of the memory.
     pub const SHARES: Self = Self::RECEIPTS;
+    /// Release 0.4: late copies and invalidations are merged.
+    pub const MERGES: Self = Self(4);
+    /// The members' memory, and members that only vote.
+    pub const MEMORY: Self = Self::MERGES;
     /// The highest that this release understands.
-    pub const NEWEST: Self = Self::RECEIPTS;
+    pub const NEWEST: Self = Self::MERGES;
 
     /// The level of this number, if this release understands it.
     pub fn new(number: u8) -> Option<Self> {

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::{Incarnation, NodeId};
+use crate::{FormatLevel, Incarnation, NodeId};
 
 /// Longest name of a zone, in bytes.
 pub const ZONE_BYTES_MAX: usize = 32;
@@ -20,6 +20,28 @@ pub struct Member {
     pub weight: u16,
     /// Its failure domain.
     pub zone: Zone,
+    /// Its memory limit, or 0 if it only votes. Topologies have that from [`FormatLevel::MEMORY`] on.
+    pub memory_mib: Option<u32>,
+}
+
+impl Member {
+    /// Whether it is to hold no keys.
+    pub fn is_vote_only(&self) -> bool {
+        self.memory_mib == Some(0)
+    }
+
+    /// Whether it has under three quarters of another's memory. A smaller difference is not worth moving keys for.
+    pub fn is_smaller_than(&self, other: &Self) -> bool {
+        self.memory_mib
+            .zip(other.memory_mib)
+            .is_some_and(|(own, other)| 4 * u64::from(own) < 3 * u64::from(other))
+    }
+
+    /// The same, without what members at this level don't understand.
+    pub(crate) fn at_level(mut self, level: FormatLevel) -> Self {
+        self.memory_mib.take_if(|_| level < FormatLevel::MEMORY);
+        self
+    }
 }
 
 /// A zone's name; the empty one stands for none.

@@ -271,6 +271,12 @@ impl Topology {
         member.is_some_and(|member| member.incarnation == incarnation)
     }
 
+    /// Whether both name the same start of a node as a member.
+    pub fn has_same_start(&self, other: &Self, id: NodeId) -> bool {
+        self.member(id)
+            .is_some_and(|member| other.is_life_of(id, member.incarnation))
+    }
+
     /// A member's place in the order of seniority, 0 for the most senior. O(log members).
     pub fn rank(&self, id: NodeId) -> Option<usize> {
         rank_in(&self.ranks, id)
@@ -317,6 +323,7 @@ mod tests {
             cores: 2,
             weight: 1,
             zone: Zone::default(),
+            memory_mib: None,
         }
     }
 

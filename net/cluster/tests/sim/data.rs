@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::iter;
 use std::sync::Arc;
 
-use fulmar_cluster::coordinator::SealedPosition;
 use fulmar_cluster::decision::Ballot;
 use fulmar_cluster::message::HandOver;
+use fulmar_cluster::message::Position;
 use fulmar_cluster::replication::{
     Address, Control, ControlEncoder, ControlSink, Entry, EntryEncoder, EntryKind, Header, Limits,
     Replication, Store, Verdict, Write, decode_control, decode_entry,
@@ -38,6 +38,7 @@ const LIMITS: Limits = Limits {
     log_age_ms_max: 6_000,
     window_bytes_max: 4 << 20,
     sync_bytes_per_second: 100_000,
+    changed_keys_bytes_max: 0,
 };
 
 /// The ranges whose items are simulated.
@@ -48,7 +49,7 @@ pub(crate) fn modelled() -> impl Iterator<Item = Range> {
 }
 
 /// The simulated range that stands in for `range`.
-fn stand_in(range: Range) -> Range {
+pub(crate) fn stand_in(range: Range) -> Range {
     let index = range.index() / CORES * CORES + range.index() % CORES_HERE;
     Range::from_index(index).expect("below the count")
 }
@@ -310,7 +311,7 @@ impl Data {
     }
 
     /// Stops accepting entries from `nodes` and returns the positions of `ranges`.
-    pub(crate) fn seal(&mut self, nodes: &[NodeId], ranges: &[Range]) -> Vec<SealedPosition> {
+    pub(crate) fn seal(&mut self, nodes: &[NodeId], ranges: &[Range]) -> Vec<Position> {
         if !self.bugs.never_seals {
             for core in &mut self.cores {
                 core.replication.seal(nodes);
@@ -320,22 +321,19 @@ impl Data {
             let topology = self.topology.as_ref().expect("a sealed range is in one");
             let copies = topology.copies(range);
             if topology.copies(stand_in(range)) != copies {
-                return Some(SealedPosition {
+                return Some(Position {
                     range,
                     term: copies.term,
                     seq: Seq(0),
                     is_complete: !copies.learners.contains(&self.me),
+                    is_branch_primary: false,
+                    is_stale: false,
                 });
             }
             let stand_in = stand_in(range);
             let replication = &self.core(stand_in).replication;
             let position = replication.positions(iter::once(stand_in)).next()?;
-            Some(SealedPosition {
-                range,
-                term: position.term,
-                seq: position.seq,
-                is_complete: position.is_complete,
-            })
+            Some(Position { range, ..position })
         };
         ranges.iter().filter_map(position).collect()
     }

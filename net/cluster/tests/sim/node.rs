@@ -1,9 +1,8 @@
 //! A machine: its clock, its disk, and the process on it, if one runs.
 
-use fulmar_cluster::coordinator::{
-    Config, Coordinator, Event, Minority, Saved, SealedPosition, Start,
-};
+use fulmar_cluster::coordinator::{Config, Coordinator, Event, Minority, Saved, Start};
 use fulmar_cluster::decision::Ballot;
+use fulmar_cluster::message::Position;
 use fulmar_cluster::{ClusterId, Incarnation, Member, NodeId, Range, Time, Zone};
 
 use crate::data::{CORES, Data, InjectedBugs};
@@ -16,7 +15,7 @@ use crate::random::Random;
 pub(crate) enum Input {
     Packet(Packet),
     Persisted(u64),
-    Sealed(u64, Vec<SealedPosition>),
+    Sealed(u64, Vec<Position>),
     Held(Ballot, Vec<Range>),
     /// A request from the coordinator to the cores.
     Order(Event),
@@ -120,6 +119,7 @@ impl Node {
             cores: CORES,
             weight: 1,
             zone: Zone::default(),
+            memory_mib: None,
         };
         let mut config = Config::new(member, self.saved.clone(), self.start.clone());
         config.replicas_wanted = rules.replicas_wanted;

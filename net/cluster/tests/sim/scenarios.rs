@@ -66,6 +66,16 @@ fn an_adopted_branch_is_a_cluster_that_the_old_one_never_meets() {
 fn the_survivor_of_a_cluster_keeps_its_items() {
     for seed in 0..10 {
         let mut world = settled(3, seed);
+        let survivor = world.nodes[0].id;
+        let before = world
+            .call(0, |coordinator, _| coordinator.decided().cloned())
+            .expect("it is a member");
+        let elsewhere = before.ranges().filter(|&(range, copies)| {
+            copies.primary != survivor
+                && !before
+                    .copies(crate::data::stand_in(range))
+                    .is_held_by(survivor)
+        });
         world.crash(1);
         world.crash(2);
         world.run_until(8_500);
@@ -80,7 +90,7 @@ fn the_survivor_of_a_cluster_keeps_its_items() {
         }
         // With one replica, only ranges with both copies on the two dead nodes are lost.
         let lost_ranges = world.finish().lost_ranges;
-        assert!(lost_ranges <= 2_048 / 3 + 256, "seed {seed}: {lost_ranges}");
+        assert_eq!(lost_ranges, elsewhere.count() as u64, "seed {seed}");
     }
 }
 

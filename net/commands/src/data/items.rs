@@ -199,6 +199,9 @@ fn set(call: &mut Call<'_>) -> Replied {
         call.reply.null();
         return Ok(());
     }
+    if conditions.none_of == Some(b"*") {
+        entry.expect_addition();
+    }
     attributes.version = Some(entry.new_version());
     entry.store_item(
         call.values.take(2)?,

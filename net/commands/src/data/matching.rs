@@ -1,7 +1,8 @@
 //! The command by which a node has another take one step of DELMATCH.
 
 use fulmar_protocol::CommandError;
-use fulmar_protocol::command::{glob, number};
+use fulmar_protocol::command::number;
+use fulmar_shard::Patterns;
 
 use crate::arguments::{integer, is};
 use crate::table::declare::*;
@@ -17,13 +18,11 @@ pub(crate) fn step(call: &mut Call<'_>) -> Replied {
     };
     let cursor = number::parse_cursor(cursor).ok_or(CommandError::InvalidCursor)?;
     let count = usize::try_from(integer(count)?).map_or(0, |count| count.min(STEP_KEYS[1]));
-    let is_wanted = |key: &[u8]| {
-        glob::is_match(pattern, key) && allowed.iter().any(|one| glob::is_match(one, key))
-    };
-    let (next, count) =
-        call.keys
-            .entry(key)
-            .delete_in_range((cursor, count), is(mode, b"DELETE"), &is_wanted);
+    let (next, count) = call.keys.entry(key).delete_in_range(
+        (cursor, count),
+        is(mode, b"DELETE"),
+        &Patterns::new(pattern, allowed),
+    );
     call.reply.array(2);
     call.reply.integer(next.cast_signed());
     call.reply_count(count)

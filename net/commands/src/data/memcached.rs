@@ -372,6 +372,7 @@ fn vivify(
         read_at: (request.wants_last_read && !request.leaves_unused).then_some(now.time),
         ..Attributes::NONE
     };
+    entry.expect_addition();
     entry.store_item(Content::Bytes(&[]), (expiry, attributes), None)?;
     Ok(Facts {
         has_won: true,
@@ -426,8 +427,8 @@ fn store_if(
     let found = Found::of(entry.head(), request);
     let mut refusal = None;
     match (mode, found, request.version) {
-        (Mode::Add, Found::Nothing, _)
-        | (Mode::Replace, Found::String(_) | Found::Collection, None) => {}
+        (Mode::Add, Found::Nothing, _) => entry.expect_addition(),
+        (Mode::Replace, Found::String(_) | Found::Collection, None) => {}
         (Mode::Add, ..) => {
             entry.touch();
             refusal = Some(Outcome::NotStored);

@@ -139,7 +139,7 @@ fn set_with_options(call: &mut Call<'_>) -> Replied {
     let expiry = expiry_of(call, time, keeps)?;
     let is_due = match condition {
         Condition::Always => true,
-        Condition::IfAbsent => !call.keys.entry(call.args[1]).exists(),
+        Condition::IfAbsent => may_add(call),
         Condition::IfPresent => call.keys.entry(call.args[1]).exists(),
         Condition::If(comparison, position) => comparison.holds(call, position)?,
     };
@@ -149,6 +149,12 @@ fn set_with_options(call: &mut Call<'_>) -> Replied {
         (false, false) => call.reply.null(),
     }
     Ok(())
+}
+
+fn may_add(call: &mut Call<'_>) -> bool {
+    let mut entry = call.keys.entry(call.args[1]);
+    entry.expect_addition();
+    !entry.exists()
 }
 
 fn get_set(call: &mut Call<'_>) -> Replied {
@@ -173,7 +179,7 @@ fn swap(call: &mut Call<'_>, expiry: Option<Expiry>) -> Replied {
 }
 
 fn set_nx(call: &mut Call<'_>) -> Replied {
-    let is_due = !call.keys.entry(call.args[1]).exists();
+    let is_due = may_add(call);
     if is_due {
         store(call, 2, Expiry::Never)?;
     }
@@ -195,7 +201,7 @@ fn store(call: &mut Call<'_>, position: usize, expiry: Expiry) -> Replied {
 
 fn mset(call: &mut Call<'_>) -> Replied {
     let pairs = Pairs::check(call, 1..call.args.len())?;
-    pairs.store(call, Expiry::Never)?;
+    pairs.store(call, Condition::Always, Expiry::Never)?;
     call.reply_ok()
 }
 
@@ -268,11 +274,14 @@ impl Pairs {
         args[self.0.clone()].iter().copied().step_by(2)
     }
 
-    fn store(&self, call: &mut Call<'_>, expiry: Expiry) -> Replied {
+    fn store(&self, call: &mut Call<'_>, condition: Condition, expiry: Expiry) -> Replied {
         let _claim = call.keys.claim_for(self.keys(call.args), call.args)?;
         let mut position = self.0.start - 1;
         call.keys.try_for_each(self.keys(call.args), |mut entry| {
             position += 2;
+            if condition == Condition::IfAbsent {
+                entry.expect_addition();
+            }
             entry.store_string(call.values.take(position)?, expiry, Some(KeyEvent::Set))
         })
     }
@@ -283,7 +292,7 @@ impl Pairs {
             || (self.keys(call.args))
                 .all(|key| call.keys.entry(key).exists() == (condition == Condition::IfPresent));
         if is_due {
-            self.store(call, expiry)?;
+            self.store(call, condition, expiry)?;
         }
         call.reply_integer(is_due)
     }

@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 
 use fulmar_cluster::coordinator::timing::OPERATOR_REQUEST_MS;
 use fulmar_cluster::message::Moves;
-use fulmar_cluster::replication::{Lag, Unsaved};
+use fulmar_cluster::replication::{Counts, Lag, Unsaved};
 use fulmar_cluster::{FormatLevel, Layout};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
@@ -112,11 +112,13 @@ impl NodeHandle<'_, '_> {
     /// What CLUSTER STATUS shows beside the view.
     pub(crate) fn progress(&mut self, now: Now) -> Progress {
         let mut lags = Vec::new();
+        let mut counts = Counts::default();
         for shard in self.held_shards() {
             if let Some(tokens) = &mut self.tokens
                 && let Some(replication) = tokens.shard(shard).replication()
             {
                 let now = now.cluster_time();
+                counts += replication.counts();
                 replication
                     .lags(now)
                     .for_each(|lag| add_lag(&mut lags, &lag));
@@ -130,11 +132,13 @@ impl NodeHandle<'_, '_> {
         Progress {
             is_draining: self.process().is_draining(),
             is_failing_over: status.is_failing_over,
-            is_synced: admin.is_synced(),
+            is_synced: admin.is_synced() && self.process().merges_count() == 0,
             moves: status.moves,
             counters: status.counters,
             waiting_for: status.waiting_for,
             writes_behind: status.writes_behind,
+            writes_given_up: status.writes_given_up,
+            counts,
             inexact_failovers: status.inexact_failovers,
             lags,
             detours: nodes.shared().detours.all(),

@@ -41,7 +41,7 @@ pub(super) fn instances(client: &ClientState, node: &NodeHandle<'_, '_>) -> Vec<
         return vec![Instance::own(client, node)];
     };
     node.cluster().map_or_else(Vec::new, |view| {
-        Instance::all_in(&view, &lock(&shared.sentinels).down, client.is_encrypted)
+        Instance::all_in(&view, &lock(&shared.sentinels), client.is_encrypted)
     })
 }
 

@@ -3,11 +3,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use fulmar_cluster::coordinator::SealedPosition;
 use fulmar_cluster::decision::Ballot;
-use fulmar_cluster::message::HandOver;
-use fulmar_cluster::replication::Unsaved;
-use fulmar_cluster::{NodeId, Range, ShardIndex, Topology};
+use fulmar_cluster::message::{HandOver, Position};
+use fulmar_cluster::replication::{Replication, Unsaved};
+use fulmar_cluster::{NodeId, Range, RangeSet, ShardIndex, Topology};
 use fulmar_shard::{Now, Shard};
 
 use crate::locks::lock;
@@ -26,8 +25,8 @@ pub(crate) enum Work {
     PauseWrites(Ballot, Vec<HandOver>),
     /// Execute the paused writes.
     ResumeWrites,
-    /// Let the copies from a snapshot become primaries.
-    TrustRestored,
+    /// Note that this node was away for so many milliseconds longer than cached values may be stale.
+    SetOverdue(u64),
 }
 
 /// What the shards that have done some work say about it.
@@ -38,7 +37,11 @@ pub(crate) struct Outcome {
     pub(crate) given_up: Unsaved,
     /// What the copies that are promoted know they lack.
     pub(crate) writes_behind: u64,
-    pub(crate) positions: Vec<SealedPosition>,
+    pub(crate) positions: Vec<Position>,
+    /// The ranges that go on from stale copies.
+    pub(crate) rolled_back_ranges: u64,
+    /// The ranges of which they had complete copies before.
+    pub(crate) complete: RangeSet,
 }
 
 /// Where work is posted, one at a time, and where the cores report.
@@ -86,6 +89,8 @@ impl Outcome {
         self.shards.extend(other.shards);
         self.given_up += other.given_up;
         self.writes_behind += other.writes_behind;
+        self.rolled_back_ranges += other.rolled_back_ranges;
+        self.complete.insert_all(&other.complete);
         self.positions.extend(other.positions);
     }
 }
@@ -98,36 +103,38 @@ impl Work {
         };
         match self {
             Self::Install(topology) => {
-                let behind = |shard: &Shard| {
-                    (shard.replication()).map_or(0, |one| one.counts().writes_behind)
+                let counts = |shard: &Shard| {
+                    shard
+                        .replication()
+                        .map(Replication::counts)
+                        .unwrap_or_default()
                 };
-                let before = behind(shard);
+                let before = counts(shard);
                 if let Some(replication) = shard.replication() {
                     replication.count_unsaved(Some(topology), &mut outcome.given_up);
+                    outcome.complete = replication.complete_ranges();
                 }
                 shard.install(topology, now);
-                outcome.writes_behind = behind(shard) - before;
+                outcome.writes_behind = counts(shard).writes_behind - before.writes_behind;
+                outcome.rolled_back_ranges =
+                    counts(shard).rolled_back_ranges - before.rolled_back_ranges;
                 shard.resume_writes();
             }
             Self::Seal { nodes, ranges, .. } => {
                 shard.replicate(now, |replication, _| {
                     replication.seal(nodes);
-                    let held = replication.positions(ranges.iter().copied());
                     outcome
                         .positions
-                        .extend(held.map(|position| SealedPosition {
-                            range: position.range,
-                            term: position.term,
-                            seq: position.seq,
-                            is_complete: position.is_complete,
-                        }));
+                        .extend(replication.positions(ranges.iter().copied()));
                 });
             }
             Self::PauseWrites(_, ranges) => {
                 shard.pause_writes(ranges.iter().map(|hand_over| hand_over.range), now);
             }
             Self::ResumeWrites => shard.resume_writes(),
-            Self::TrustRestored => shard.trust_restored(now),
+            Self::SetOverdue(ms) => {
+                _ = shard.replicate(now, |replication, _| replication.set_overdue_ms(*ms));
+            }
         }
         outcome
     }

@@ -164,6 +164,7 @@ pub(crate) mod tests {
             cores: 1,
             weight: 1,
             zone: Zone::default(),
+            memory_mib: None,
         };
         let founded = Topology::founded(ClusterId(1), member(1), 1);
         let members = vec![member(1), member(2)];
@@ -210,6 +211,7 @@ pub(crate) mod tests {
             cores: 1,
             weight: 1,
             zone: Zone::default(),
+            memory_mib: None,
         };
         let founded = Topology::founded(ClusterId(1), member, 1);
         let args: &[&[u8]] = &[b"dbsize"];

@@ -355,6 +355,7 @@ pub(crate) mod tests {
             cores: 1,
             weight: 1,
             zone: Zone::default(),
+            memory_mib: None,
         }
     }
 

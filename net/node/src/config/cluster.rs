@@ -44,6 +44,8 @@ pub struct ClusterConfig {
     pub zone: Zone,
     /// Its share of the ranges, relative to that of other nodes.
     pub weight: u16,
+    /// It holds no keys.
+    pub is_vote_only: bool,
     /// The directory with its identity and votes.
     pub directory: PathBuf,
     /// What to do without a quorum.
@@ -71,6 +73,14 @@ impl ClusterConfig {
             .wrapping_add(self.announce_port.unwrap_or(resp_port))
     }
 
+    /// What the node offers the cluster if it has this memory limit. With flash, that does not tell how much it can hold.
+    pub(crate) fn memory_mib(&self, limit_bytes: u64, has_flash: bool) -> Option<u32> {
+        if self.is_vote_only {
+            return Some(0);
+        }
+        (!has_flash).then(|| u32::try_from(limit_bytes >> 20).unwrap_or(u32::MAX).max(1))
+    }
+
     pub(crate) fn hang_ms(&self) -> u64 {
         u64::try_from(self.hang_timeout.as_millis()).unwrap_or(u64::MAX)
     }
@@ -95,6 +105,7 @@ impl ClusterConfig {
             minority: Minority::Serve,
             rebuild_delay: Duration::ZERO,
             repeats_writes: false,
+            is_vote_only: false,
             drain_timeout: Duration::from_secs(20),
             hang_timeout: Duration::from_secs(60),
             replica_lag_ms_max: 250,

@@ -15,11 +15,24 @@ pub struct SnapshotConfig {
     pub every: Option<Duration>,
     /// A snapshot that writes may have followed is loaded only if it is younger than this.
     pub age_max: Duration,
-    /// Of an older one, the keys that the eviction policy protects are loaded all the same.
-    pub loads_protected_keys: bool,
+    /// The operator has not set that. Then it grows with the time that saving takes, and does not hold for protected keys.
+    pub has_default_age: bool,
 }
 
 impl SnapshotConfig {
+    /// By default a snapshot is loaded after a crash if the next one was due at most this long ago.
+    pub const GRACE: Duration = Duration::from_secs(300);
+
+    /// The age limit of a snapshot that took so long to save. A crash may come just before the end of the next, which may be slower.
+    pub(crate) fn age_max_for(&self, saving_ms: u64) -> Duration {
+        let next_ms = if self.has_default_age {
+            saving_ms.saturating_mul(2)
+        } else {
+            0
+        };
+        self.age_max.saturating_add(Duration::from_millis(next_ms))
+    }
+
     /// The snapshot.
     pub fn file(&self) -> PathBuf {
         self.directory.join(SNAPSHOT_FILE)
@@ -28,5 +41,24 @@ impl SnapshotConfig {
     /// Has the id of the snapshot that was there when the node last began to serve.
     pub(crate) fn used_file(&self) -> PathBuf {
         self.directory.join("cache.snapshot.used")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SnapshotConfig;
+
+    #[test]
+    fn only_the_default_age_allows_for_the_time_of_saving() {
+        let seconds = [true, false].map(|has_default_age| {
+            let config = SnapshotConfig {
+                directory: "any".into(),
+                every: None,
+                age_max: SnapshotConfig::GRACE,
+                has_default_age,
+            };
+            config.age_max_for(400_000).as_secs()
+        });
+        assert_eq!(seconds, [1_100, 300]);
     }
 }

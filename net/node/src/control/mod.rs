@@ -9,6 +9,7 @@ mod core_watch;
 pub(crate) mod discovery;
 pub(crate) mod drain_report;
 mod founding;
+mod losses;
 mod names;
 mod publish;
 mod readiness;
@@ -61,6 +62,9 @@ const QUIET_CHECK_MS: u64 = 100;
 /// How long after its time limit a leaving node stops even if tasks are still waiting for the cores.
 const LEFT_LATE_MS: u64 = 1_000;
 
+/// Placement follows a new memory limit only after this time, since operators change it node by node.
+const NEW_LIMIT_MS: u64 = 60_000;
+
 const _: () = assert!(fulmar_cluster::message::ENVELOPE_BYTES_MAX < CONTROL_BYTES_MAX);
 
 /// What the event loop must do after a turn of control.
@@ -107,6 +111,9 @@ pub(crate) struct Control<'n> {
     /// Since when this node has served nothing.
     idle_since: Option<Time>,
     restart: Restart,
+    logged_unmerged_keys: u64,
+    /// The memory limit, and since when it is so.
+    memory: (usize, Time),
     /// The members know that this node has left.
     has_left: bool,
     wake_all: bool,
@@ -155,6 +162,8 @@ impl<'n> Control<'n> {
             lacked_room_at: None,
             idle_since: None,
             restart: Restart::default(),
+            logged_unmerged_keys: 0,
+            memory: (process.budget.limit(), Time(0)),
             has_left: false,
             wake_all: false,
             core_watch: CoreWatch::default(),
@@ -255,6 +264,7 @@ impl<'n> Control<'n> {
         }
         self.follow_membership(now);
         self.follow_operators(now);
+        self.follow_memory_limit(now);
         self.find_cluster(now);
         self.follow_coordinator(now, dispatcher);
         self.check_copies(now);
@@ -266,6 +276,7 @@ impl<'n> Control<'n> {
         self.publish_state(now);
         self.shared.lease.renew(now);
         self.publish_status(now);
+        self.count_unmerged();
         self.note_members_down();
         self.greet_sentinels(now);
         if self.shared.is_starting.load(Ordering::Relaxed) && !self.has_work() {
@@ -306,6 +317,20 @@ impl<'n> Control<'n> {
                 .published
                 .as_ref()
                 .is_some_and(|&(at, _)| is_informed(at))
+    }
+
+    fn follow_memory_limit(&mut self, now: Time) {
+        let limit = self.process.budget.limit();
+        if limit != self.memory.0 {
+            self.memory = (limit, now);
+        } else if now.ms_since(self.memory.1) >= NEW_LIMIT_MS
+            && let Some(mib) = self
+                .shared
+                .config
+                .memory_mib(limit as u64, self.process.config.flash.is_some())
+        {
+            self.coordinator.set_memory_mib(mib);
+        }
     }
 
     fn find_cluster(&mut self, now: Time) {
@@ -363,7 +388,11 @@ impl<'n> Control<'n> {
         let has_left = self.has_left || self.shared.serving() == Serving::Outside;
         let limit_ms = self.shared.config.drain_timeout.as_millis();
         let is_late = u128::from(now.ms_since(since)) > limit_ms + u128::from(LEFT_LATE_MS);
-        if has_left && self.left_at.is_none() && !self.has_work() {
+        if has_left
+            && self.left_at.is_none()
+            && !self.has_work()
+            && self.process.merges_count() == 0
+        {
             self.left_at = Some(now);
         }
         let is_other = |member: &Member| member.id != self.shared.own;

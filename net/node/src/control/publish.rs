@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use fulmar_cluster::Layout;
 use fulmar_cluster::coordinator::Serving as ServingState;
 use fulmar_cluster::membership::Identity;
-use fulmar_cluster::{NodeId, Time, Topology};
+use fulmar_cluster::{Member, NodeId, Time, Topology};
 use fulmar_shard::Bug;
 
 use super::tasks::Task;
@@ -27,6 +27,7 @@ const LEFT_INFORM_MS: u64 = 50;
 const NO_ROOM_MS: u64 = 5_000;
 const NO_ROOM: &str =
     "waiting for memory: its replicas don't fit --max-memory, and nothing may be evicted";
+const MERGING: &str = "waiting for the primaries to take the keys and invalidations that only this node has; if this lasts, they lack memory";
 
 impl Control<'_> {
     /// Publishes the status for operators, if it has changed.
@@ -46,7 +47,7 @@ impl Control<'_> {
         if let ranges @ 1.. = status.counters.lost_ranges - self.admin_status.counters.lost_ranges {
             tracing::error!(
                 ranges,
-                "keys are lost: no member had a whole copy of their ranges"
+                "keys are lost: no member had a whole copy of their ranges; a node that returns with one brings them back"
             );
         }
         if status != self.admin_status {
@@ -59,6 +60,17 @@ impl Control<'_> {
         let lacks_room = (self.lacked_room_at).is_some_and(|at| now.ms_since(at) < NO_ROOM_MS);
         let mut text = match (self.coordinator.decided(), &self.founding) {
             _ if self.has_left => return None,
+            (None, _)
+                if self
+                    .process
+                    .config
+                    .cluster
+                    .as_ref()
+                    .is_some_and(|one| one.is_vote_only) =>
+            {
+                "waiting for a cluster at format level 4 or higher, which --vote-only needs"
+                    .to_owned()
+            }
             (None, founding) => founding
                 .as_ref()?
                 .waits_for(self.coordinator.met(now).count()),
@@ -71,6 +83,7 @@ impl Control<'_> {
                 )
             }
             _ if lacks_room && !Bug::HidesLackOfRoom.is_on() => NO_ROOM.to_owned(),
+            _ if self.process.merges_count() > 0 => MERGING.to_owned(),
             _ if self.shared.admin.is_synced() => return None,
             _ if self.coordinator.moves().is_paused => {
                 "waiting for copies: rebalancing is paused".to_owned()
@@ -101,6 +114,9 @@ impl Control<'_> {
         }
         if self.woken_at.is_some() && serving_state == ServingState::Decided {
             serving_state = ServingState::Unconfirmed;
+        }
+        if serving_state == ServingState::Decided {
+            self.restart.current_at = Some((now, 0));
         }
         let silent: Vec<NodeId> = self.coordinator.silent_members(now).collect();
         if silent != self.silent {
@@ -216,6 +232,13 @@ fn is_synced(view: &ClusterView) -> bool {
         return !view.has_moves();
     }
     let (copies, learned) = view.own_copies();
+    if view
+        .topology()
+        .member(view.own())
+        .is_some_and(Member::is_vote_only)
+    {
+        return copies == 0;
+    }
     copies > 0 && learned == 0 && view.own_copies_to_fill() == 0
 }
 

@@ -1,87 +1,116 @@
-//! What becomes of a node's snapshot when its cluster admits it again.
+//! What becomes of a node's copies and its snapshot when it has been away.
 
-use std::sync::Arc;
-
-use fulmar_cluster::{Member, RangeSet, Time, Topology};
+use fulmar_cluster::{Copies, FormatLevel, Range, RangeSet, Time, Topology};
 use fulmar_shard::snapshot::Occasion;
 
 use super::Control;
 use crate::cluster::board::Work;
+use crate::config::snapshots::SnapshotConfig;
+use crate::snapshots::Restored;
 
 #[derive(Default)]
 pub(super) struct Restart {
-    /// The topology from before the restart and the ranges that were loaded, until the node is admitted.
-    restored: Option<(Arc<Topology>, RangeSet)>,
-    /// The snapshot is of a cluster that was stopped as a whole.
-    was_cluster_stopped: bool,
+    /// Until the node is admitted: it has loaded a snapshot, and was a member when it stopped.
+    is_restored_member: bool,
+    /// When its copies were last current, and their age then. After the stop of a whole cluster they don't age.
+    pub(super) current_at: Option<(Time, u64)>,
 }
 
 impl Control<'_> {
     /// Tells the coordinator what was loaded, if anything. It must know that before any other input.
     pub(super) fn take_restored(&mut self, now: Time) {
         if self.newest.is_none()
-            && let Some((ranges, occasion)) = self.process.snapshots.take_restored()
+            && let Some(Restored {
+                ranges,
+                occasion,
+                age_ms,
+            }) = self.process.snapshots.take_restored()
         {
-            let was_cluster_stopped = occasion == Occasion::ClusterStop;
-            let restored =
-                (self.coordinator.decided().cloned()).map(|saved| (saved, ranges.clone()));
             self.restart = Restart {
-                restored,
-                was_cluster_stopped,
+                is_restored_member: self
+                    .coordinator
+                    .decided()
+                    .is_some_and(|saved| saved.member(self.shared.own).is_some()),
+                // The age of a snapshot from before a crash was judged when it was loaded.
+                current_at: (occasion == Occasion::Stop).then_some((now, age_ms)),
             };
             self.coordinator
-                .handle_restored(now, ranges, was_cluster_stopped);
+                .handle_restored(now, ranges, occasion == Occasion::ClusterStop);
         }
     }
 
     /// To be called before a topology is installed.
     pub(super) fn follow_restart(&mut self, next: &Topology, now: Time) {
-        let own = self.shared.own;
+        let (own, snapshots) = (self.shared.own, &self.process.snapshots);
         if !next.is_life_of(own, self.shared.incarnation) {
             return;
         }
-        self.process.snapshots.note_serving(&*self.process.host);
-        let is_trusted = self.is_restart_of_all(next);
-        if is_trusted {
-            self.begin(Work::TrustRestored, now);
+        snapshots.note_serving(&*self.process.host);
+        let was_removed = self
+            .newest
+            .as_ref()
+            .is_some_and(|before| before.member(own).is_none());
+        // Nobody merges its copies, and the cluster may lack them.
+        if std::mem::take(&mut self.restart.is_restored_member)
+            && next.format_level() < FormatLevel::MERGES
+            && (was_removed || self.is_snapshot_passed_over(next))
+        {
+            snapshots.keep_file();
         }
-        let Some((saved, restored)) = self.restart.restored.take() else {
-            return;
-        };
-        let primaries = next.ranges().filter(|(_, copies)| copies.primary == own);
-        let ranges = primaries
-            .filter(|&(range, _)| !is_trusted || !restored.contains(range))
-            .count();
-        if ranges > 0 {
-            tracing::error!(
-                ranges,
-                "keys are lost: ranges start empty here, since no snapshot of them could be used"
+        if let Some((at, age_ms)) = self.restart.current_at.filter(|_| was_removed) {
+            let age_max = snapshots
+                .config
+                .as_ref()
+                .map_or(SnapshotConfig::GRACE, |config| {
+                    config.age_max.max(SnapshotConfig::GRACE)
+                });
+            let allowed_ms = u64::try_from(age_max.as_millis()).unwrap_or(u64::MAX);
+            self.begin(
+                Work::SetOverdue(
+                    now.ms_since(at)
+                        .saturating_add(age_ms)
+                        .saturating_sub(allowed_ms),
+                ),
+                now,
             );
-        }
-        let has_survivor =
-            (next.members().iter()).any(|one| saved.is_life_of(one.id, one.incarnation));
-        if !is_trusted && (ranges > 0 || !has_survivor && saved.member(own).is_some()) {
-            self.process.snapshots.keep_unused();
         }
     }
 
-    /// Whether no process is left that has newer data than a snapshot, by a topology that admits this node.
-    fn is_restart_of_all(&self, next: &Topology) -> bool {
-        let (own, was_stopped) = (self.shared.own, self.restart.was_cluster_stopped);
+    /// Below format level 4, no snapshot counts beside a holder that has lived on, even for the ranges that it lacks.
+    fn is_snapshot_passed_over(&self, next: &Topology) -> bool {
         self.newest.as_ref().is_some_and(|before| {
-            let is_new = |member: &Member| {
-                !before.is_life_of(member.id, member.incarnation) || before.is_standby(member.id)
+            let has_lived_on = |copies: &Copies| {
+                copies
+                    .nodes()
+                    .any(|node| copies.is_complete_at(node) && before.has_same_start(next, node))
             };
-            // This node may have missed the decision that admitted it.
-            let first = before.epoch().next();
-            let is_next = next.epoch() == first
-                || (next.ranges()).any(|(_, copies)| (copies.primary, copies.term) == (own, first));
-            let are_all_new = match next.branch() {
-                // Others may be running beyond a partition, unless all were stopped.
-                Some(_) => was_stopped,
-                None => is_next && (was_stopped || next.members().iter().all(is_new)),
-            };
-            are_all_new && before.member(own).is_some()
+            before.ranges().any(|(_, copies)| has_lived_on(copies))
+                && self
+                    .process
+                    .snapshots
+                    .saved_ranges()
+                    .iter()
+                    .any(|range| !has_lived_on(before.copies(range)))
         })
+    }
+
+    /// Keeps the snapshot if it has a range that `next` loses, and that is no longer `complete` in memory.
+    pub(super) fn keep_last_copies(&self, next: &Topology, complete: &RangeSet) {
+        let Some(before) = self.installed.as_ref().filter(|_| next.branch().is_none()) else {
+            return;
+        };
+        let (own, saved) = (self.shared.own, self.process.snapshots.saved_ranges());
+        let is_last_copy = |(range, old): (Range, &Copies)| {
+            let heir = next.copies(range).primary;
+            let has_no_heir =
+                heir == own || !old.is_complete_at(heir) && next.epoch() == before.epoch().next();
+            saved.contains(range)
+                && !complete.contains(range)
+                && has_no_heir
+                && !before.has_same_start(next, old.primary)
+        };
+        if next.is_life_of(own, self.shared.incarnation) && before.ranges().any(is_last_copy) {
+            self.process.snapshots.keep_file();
+        }
     }
 }

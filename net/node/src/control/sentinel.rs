@@ -99,7 +99,7 @@ impl Control<'_> {
     pub(super) fn announce_master(&mut self, view: &ClusterView) {
         self.sentinel.greets_at = Time(0);
         for is_encrypted in [false, true] {
-            let live = Instance::all_in(view, &lock(&self.shared.sentinels).down, is_encrypted);
+            let live = Instance::all_in(view, &lock(&self.shared.sentinels), is_encrypted);
             if live.is_empty() {
                 continue;
             }

@@ -144,6 +144,7 @@ mod tests {
             cores: 1,
             weight: 1,
             zone: Zone::default(),
+            memory_mib: None,
         };
         let topology = Arc::new(Topology::founded(ClusterId(1), member, 1));
         let ballot = Ballot {

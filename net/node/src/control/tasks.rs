@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use fulmar_cluster::Layout;
-use fulmar_cluster::replication::Unsaved;
 use fulmar_cluster::{Copies, Member, NodeId, Range, Time, Topology};
 
 use super::Control;
@@ -80,7 +79,7 @@ impl Control<'_> {
                     .handle_sealed(now, *serial, &outcome.positions);
             }
             Work::ResumeWrites => self.wake_all = true,
-            Work::PauseWrites(..) | Work::TrustRestored => {}
+            Work::PauseWrites(..) | Work::SetOverdue(_) => {}
         }
         true
     }
@@ -130,7 +129,8 @@ impl Control<'_> {
                 "the format level never falls"
             );
         }
-        self.count_losses(topology, outcome.given_up, outcome.writes_behind);
+        self.count_losses(topology, outcome);
+        self.keep_last_copies(topology, &outcome.complete);
         self.shared.set_cluster(topology.cluster());
         self.discovery.membership.learn_cluster(topology.cluster());
         note(topology, self.shared.own);
@@ -152,63 +152,10 @@ impl Control<'_> {
         self.has_learners = topology
             .ranges()
             .any(|(_, copies)| copies.learners.contains(&self.shared.own));
+        lock(&self.shared.sentinels).note_topology(topology);
         self.installed = Some(Arc::clone(topology));
         self.is_view_old = true;
         self.wake_all = true;
-    }
-
-    /// Logs and counts what a failover has lost, and counts what a drain has.
-    fn count_losses(&mut self, topology: &Topology, given_up: Unsaved, writes_behind: u64) {
-        let status = &mut self.admin_status;
-        let start = (self.shared.own, self.shared.incarnation);
-        let is_failover = self.installed.as_ref().is_some_and(|before| {
-            let is_gone =
-                |old| before.member(old) != topology.member(old) || topology.branch().is_some();
-            before.is_life_of(start.0, start.1) && before.sole_primary().is_some_and(is_gone)
-        });
-        if self.process.incoming_cuts.note_installed(topology, start) && is_failover {
-            status.inexact_failovers += 1;
-            tracing::warn!(
-                "this node takes over before it had caught up, and may have parts of transactions"
-            );
-        }
-        status.writes_behind += writes_behind;
-        if self.leaving_since.is_some() {
-            status.given_up += given_up;
-        } else if given_up != Unsaved::default() {
-            let Unsaved { writes, ranges } = given_up;
-            status.writes_given_up += writes;
-            tracing::error!(
-                writes,
-                ranges,
-                "this node was deposed while alive, and gives up {writes} confirmed writes that the new primaries had not \
-                 acknowledged, and {ranges} ranges of which they had no whole copy"
-            );
-        }
-        self.shared.admin.publish_status(status.clone());
-        let Some(before) = &self.installed else {
-            return;
-        };
-        let own = self.shared.own;
-        let is_orphan = |&(range, copies): &(Range, &Copies)| {
-            let old = before.copies(range).primary;
-            let is_same_start = before.member(old) == topology.member(old);
-            copies.primary == own && old != own && (!is_same_start || self.silent.contains(&old))
-        };
-        let ranges = topology.ranges().filter(is_orphan).count();
-        if writes_behind > 0 {
-            tracing::warn!(
-                ranges,
-                writes_behind,
-                "promoted copies that were at least {writes_behind} writes behind"
-            );
-        } else if ranges > 0 {
-            tracing::info!(
-                ranges,
-                writes_behind,
-                "promoted copies that had all writes they were told of"
-            );
-        }
     }
 
     /// Logs which members have joined and left, and why.

@@ -36,6 +36,7 @@ impl<B: Backend> Core<'_, B> {
             let cluster = self.process.cluster.as_ref();
             let is_informed = cluster.is_none_or(|one| one.serving() == Serving::Everything);
             self.process.tracking.catch_up(is_informed);
+            self.close_broadcasts_at_standby();
             let (epoch, now) = (
                 self.dispatcher.epoch(),
                 self.dispatcher.now().cluster_time(),
@@ -77,6 +78,24 @@ impl<B: Backend> Core<'_, B> {
             if let Some(connection) = self.connections.get_mut(id) {
                 connection.renew_user(&self.dispatcher);
                 self.settle(id);
+            }
+        }
+    }
+
+    /// A node without a copy sees no changes, so its clients would keep what they have cached for ever.
+    fn close_broadcasts_at_standby(&self) {
+        let (process, view) = (self.process, self.dispatcher.view());
+        if process.tracking.has_broadcasts()
+            && view.is_some_and(|view| view.topology().is_standby(view.own()))
+        {
+            let ids = process.tracking.broadcast_clients();
+            // A cluster client caches only this node's keys here.
+            if process
+                .clients
+                .kill(&|one| !one.is_cluster_client && ids.contains(&one.id))
+                > 0
+            {
+                process.access.renew();
             }
         }
     }

@@ -63,6 +63,7 @@ impl Dispatcher<'_> {
             .nodes
             .as_mut()
             .is_some_and(|nodes| nodes.replicate(shard, cuts, now));
+        self.worker.report_merges(shard, self.process);
         let is_sole_primary = shard
             .replication()
             .is_some_and(Replication::is_sole_primary);

@@ -27,6 +27,8 @@ pub(crate) struct ShardWorker {
     paused: Option<(Ballot, Vec<HandOver>)>,
     learners: Vec<(Range, Term)>,
     learners_checked_at: Time,
+    /// The shard's merges and its unmerged keys, as they were last reported.
+    merges: (usize, u64),
 }
 
 impl ShardWorker {
@@ -39,6 +41,23 @@ impl ShardWorker {
                 || self.are_learners_due(now);
             has_work && self.work(shard, process, shared, now)
         })
+    }
+
+    /// To be called after each step of the merges, before a snapshot can end without the copies that they have given up.
+    #[inline]
+    pub(crate) fn report_merges(&mut self, shard: &Shard, process: &Process) {
+        let (count, unmerged) = shard.replication().map_or((0, 0), |one| {
+            (one.merges_count(), one.counts().unmerged_keys)
+        });
+        if self.merges != (count, unmerged) {
+            if self.merges.1 != unmerged {
+                process.snapshots.keep_file();
+            }
+            let counters = &process.cores[shard.index().index()].counters;
+            counters.unmerged_keys.set(unmerged);
+            counters.merges.set(count as u64);
+            self.merges = (count, unmerged);
+        }
     }
 
     fn are_learners_due(&self, now: Now) -> bool {
@@ -59,7 +78,9 @@ impl ShardWorker {
         let outcome = work.map(|work| {
             self.follow(&work, shared.own, is_at_home);
             process.incoming_cuts.apply_queue(shard, now);
-            work.run_on(shard, now)
+            let outcome = work.run_on(shard, now);
+            self.report_merges(shard, process);
+            outcome
         });
         let (ready, complete) = (self.take_ready(shard), self.complete_learners(shard, now));
         if outcome.is_none() && ready.is_none() && complete.is_empty() {
@@ -92,7 +113,7 @@ impl ShardWorker {
                 self.paused = Some((*ballot, own.copied().collect()));
             }
             Work::ResumeWrites => self.paused = None,
-            Work::Seal { .. } | Work::TrustRestored => {}
+            Work::Seal { .. } | Work::SetOverdue(_) => {}
         }
     }
 

@@ -41,6 +41,9 @@ pub trait NewSnapshot: Send + Sync {
     /// How much of what was appended is still in memory.
     fn backlog_bytes(&self) -> usize;
 
+    /// The file that this one was to replace is kept after all. It has no effect once this one is closed.
+    fn keep_previous(&self);
+
     /// With `is_whole`, puts the file in its place once it is durable. Otherwise deletes it.
     fn close(&self, is_whole: bool);
 

@@ -16,8 +16,8 @@
 
 use fulmar_cluster::{ClusterId, ClusterSecret, FormatLevel, Incarnation, NodeId, Role};
 use fulmar_protocol::node::{
-    Challenge, Encoder, FORMAT_LEVEL_2, FORMAT_LEVEL_3, Goodbye, Hello, HelloReply, Identity,
-    KEEPS_EARLIER, Proof, Purpose, Versions,
+    Challenge, Encoder, FORMAT_LEVEL_2, FORMAT_LEVEL_3, FORMAT_LEVEL_4, Goodbye, Hello, HelloReply,
+    Identity, KEEPS_EARLIER, Proof, Purpose, Versions,
 };
 
 /// The identity of this node in a greeting.
@@ -118,11 +118,12 @@ impl LocalNode<'_> {
     }
 }
 
-const FORMAT_LEVELS: u64 = FORMAT_LEVEL_2 | FORMAT_LEVEL_3;
+const FORMAT_LEVELS: u64 = FORMAT_LEVEL_2 | FORMAT_LEVEL_3 | FORMAT_LEVEL_4;
 
 fn format_level_of(versions: Versions) -> FormatLevel {
     match versions.features & FORMAT_LEVELS {
-        FORMAT_LEVELS => FormatLevel::RECEIPTS,
+        FORMAT_LEVELS => FormatLevel::MERGES,
+        levels if levels == FORMAT_LEVEL_2 | FORMAT_LEVEL_3 => FormatLevel::RECEIPTS,
         FORMAT_LEVEL_2 => FormatLevel::EFFECTS,
         _ => FormatLevel::FIRST,
     }

@@ -63,6 +63,10 @@ pub(crate) fn replicate(
     } else {
         LINK_BYTES_MAX
     };
+    let has_own_merges = shard.replication().is_some_and(Replication::has_merges)
+        && shard.poll_merges(now, &mut |header, message| {
+            send_merge((header, message), (links, bytes_max), now.cluster_time())
+        });
     let replicated = shard.replicate(now, |replication, store| {
         end_sessions(replication, store, broken);
         let time = now.cluster_time();
@@ -80,7 +84,7 @@ pub(crate) fn replicate(
         Remaining { is_more, sync_at }
     });
     let mut remaining = replicated.unwrap_or_default();
-    remaining.is_more |= shard.take_lost_values();
+    remaining.is_more |= shard.take_lost_values() || has_own_merges;
     remaining
 }
 
@@ -200,6 +204,27 @@ fn send_messages(from: Address, replication: &mut Replication, links: &mut Links
     if let Some(header) = replication.poll_control(from.core, &mut messages) {
         finish(frame, &header);
     }
+}
+
+fn send_merge(
+    (header, message): (&Header, &[u8]),
+    (links, bytes_max): (&mut Links, usize),
+    now: Time,
+) -> bool {
+    let link = Remote::Node(header.to.core.node).link_for(Purpose::Replicate);
+    let out = links
+        .want(link, now)
+        .then(|| links.writer(link, now))
+        .flatten();
+    let Some(out) = out.filter(|out| out.len() < bytes_max) else {
+        return false;
+    };
+    let mut encoder = Encoder::new(out);
+    let mut frame = encoder.merge();
+    header.encode(frame.payload());
+    frame.payload().extend_from_slice(message);
+    frame.finish();
+    true
 }
 
 /// Reserves room for the header, which is written last.

@@ -370,6 +370,11 @@ impl Process {
             .sum()
     }
 
+    /// How many merges it has yet to send. Until there are none, the cluster may lack keys or serve invalidated values.
+    pub(crate) fn merges_count(&self) -> u64 {
+        self.total(|counters| &counters.merges)
+    }
+
     /// Lets the cores pause their snapshots and compression, so that a command gets all its shards.
     pub(crate) fn note_contention(&self, now: fulmar_shard::Now) {
         if self.contended_ms.load(Ordering::Relaxed) < now.time.0 {

@@ -81,16 +81,20 @@ impl ClusterView {
         write!(out, "replication_lag_entries:{entries}\r\n")?;
         write!(out, "replication_lag_bytes:{bytes}\r\n")?;
         write!(out, "replication_lag_ms:{ms}\r\n")?;
-        write!(out, "replication_full_syncs:{}\r\n", stats.full_syncs)?;
+        write!(
+            out,
+            "replication_full_syncs:{}\r\n",
+            stats.counts.full_syncs
+        )?;
         write!(
             out,
             "replication_divergent_keys:{}\r\n",
-            stats.divergent_keys
+            stats.counts.divergent_keys
         )?;
         write!(
             out,
             "replication_refused_batches:{}\r\n",
-            stats.refused_batches
+            stats.counts.refused_batches
         )
     }
 

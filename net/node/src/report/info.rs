@@ -12,7 +12,7 @@ use fulmar_shard::Now;
 
 use super::facts::{NodeConfig, NodeFacts, NodeStats};
 use super::flash::write_flash;
-use crate::cluster::map::sentinel::Instance;
+use crate::cluster::map::sentinel::{Instance, Sentinels};
 use crate::cluster::map::view::ClusterView;
 use crate::config::policy_names::maxmemory_policy;
 use crate::snapshots::stats::Persistence;
@@ -257,7 +257,7 @@ fn write_replication(report: &Report, out: &mut String) -> fmt::Result {
     if let Some(cluster) = &report.cluster {
         if report.is_at_replica
             && cluster.topology().is_whole()
-            && let Some(master) = Instance::all_in(cluster, &[], false).first()
+            && let Some(master) = Instance::all_in(cluster, &Sentinels::default(), false).first()
         {
             field(out, "role", "slave")?;
             field(out, "master_host", &master.host)?;

@@ -357,6 +357,9 @@ impl InboundNodeSession {
             (Frame::FollowerMessages(payload), Purpose::Replicate) => {
                 self.handle_follower_messages(payload, &proven, context)
             }
+            (Frame::Merge(message), Purpose::Replicate) => {
+                self.handle_merge(message, &proven, context)
+            }
             (Frame::Users(text), Purpose::Control) => {
                 context.dispatcher.process().access.merge(text);
                 None

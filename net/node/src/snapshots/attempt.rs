@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
+use fulmar_cluster::RangeSet;
 use fulmar_engine::Time;
 use fulmar_shard::snapshot::Occasion;
 use fulmar_shard::{Budget, Charge};
@@ -42,6 +43,8 @@ pub(crate) struct Attempt {
     pub(crate) memory: Mutex<Charge>,
     /// The shards' count of changes at its end.
     pub(crate) changes_count: AtomicU64,
+    /// The ranges of which it has copies, from its end on.
+    pub(crate) ranges: OnceLock<RangeSet>,
     pub(crate) watchdog: Mutex<Watchdog>,
 }
 

@@ -19,6 +19,8 @@ pub(crate) struct Found {
     pub(super) contents: Option<Contents>,
     /// Only the keys that may not be evicted are loaded.
     pub(super) skips_evictable: bool,
+    /// Its values on flash are gone.
+    pub(super) lacks_flash: bool,
     /// The other members of its cluster are likely to load snapshots, whatever has become of this one.
     pub(crate) is_expected: bool,
     /// The ranges of which the node was last the primary.
@@ -38,6 +40,7 @@ impl Found {
         let mut found = Self {
             contents: None,
             skips_evictable: false,
+            lacks_flash: false,
             is_expected: (config.snapshots.as_ref())
                 .is_some_and(|one| one.every.is_some() && !one.age_max.is_zero()),
             primaries: RangeSet::EMPTY,
@@ -75,18 +78,15 @@ impl Found {
     }
 
     /// Prepares the shards for the records. `flash_id` is that of the node's flash file.
-    pub(crate) fn prepare(&self, shards: &mut [Shard], flash_id: Option<u64>) {
+    pub(crate) fn prepare(&mut self, shards: &mut [Shard], flash_id: Option<u64>) {
         if let Some(contents) = &self.contents {
             (shards.iter_mut()).for_each(|shard| shard.begin_loading(&contents.summary));
         }
-        if self.flash().is_some_and(|(id, _)| Some(id) != flash_id) {
+        self.lacks_flash = self.flash().is_some_and(|(id, _)| Some(id) != flash_id);
+        if self.lacks_flash {
             tracing::warn!(
                 "the snapshot's values on flash are left out: they need the same file in --flash-dir, and the same --flash-size"
             );
-            // A full sync brings them back.
-            shards
-                .iter_mut()
-                .for_each(|shard| shard.load_only(&self.primaries));
         }
     }
 }
@@ -118,12 +118,13 @@ fn check_age(
         && used.as_ref().ok() != Some(&mark)
         && (host.replace(&config.used_file(), &used.unwrap_or_default())).is_ok();
     let age_ms = (host.unix_time().as_millis()).saturating_sub(summary.unix_ms.into());
-    let (seconds, seconds_max) = (age_ms / 1_000, config.age_max.as_secs());
-    let is_old = age_ms >= config.age_max.as_millis();
+    let age_max = config.age_max_for(summary.saving_ms());
+    let (seconds, seconds_max) = (age_ms / 1_000, age_max.as_secs());
+    let is_old = age_ms >= age_max.as_millis();
     if is_last_state {
         Ok(false)
     } else if !is_old
-        || config.loads_protected_keys
+        || config.has_default_age
             && policies.iter().any(|policy| !policy.may_lose(false))
             && !Bug::DropsProtectedKeys.is_on()
     {

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use fulmar_cluster::RangeSet;
 use fulmar_engine::Time;
 use fulmar_shard::snapshot::{Contents, Damage, Pass, Placed};
 use fulmar_shard::{Budget, Now, Shard};
@@ -26,6 +27,8 @@ pub(crate) struct Load {
     /// The rest of this pass would be in vain.
     pub(crate) is_abandoned: AtomicBool,
     pub(crate) damage: Mutex<Option<Damage>>,
+    /// The ranges of which items were left out that other copies may have.
+    pub(crate) incomplete: Mutex<RangeSet>,
 }
 
 impl Load {
@@ -41,6 +44,7 @@ impl Load {
             reading_count: AtomicUsize::new(cores_count),
             is_abandoned: AtomicBool::new(false),
             damage: Mutex::new(None),
+            incomplete: Mutex::default(),
         }
     }
 

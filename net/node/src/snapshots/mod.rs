@@ -41,6 +41,8 @@ pub(crate) struct Snapshots {
     pub(super) primaries: RangeSet,
     /// See [`Found::skips_evictable`].
     pub(super) skips_evictable: bool,
+    /// See [`Found::lacks_flash`].
+    pub(super) lacks_flash: bool,
     /// Some core may have work.
     pub(super) is_active: AtomicBool,
     pub(super) is_loading: AtomicBool,
@@ -50,8 +52,12 @@ pub(crate) struct Snapshots {
 
 pub(crate) struct State {
     pub(super) load: Option<Arc<Load>>,
-    /// The ranges that were loaded and the occasion of their snapshot, until the cluster's control takes them.
-    pub(super) restored: Option<(RangeSet, Occasion)>,
+    /// What was loaded, until the cluster's control takes it.
+    pub(super) restored: Option<Restored>,
+    /// The ranges of which the file has copies.
+    pub(super) saved_ranges: RangeSet,
+    /// The file that is being closed must be kept.
+    pub(super) keeps_closing: bool,
     /// The file was loaded, but the node has not served yet.
     pub(super) is_unused: bool,
     /// The id of the file that this process has written, or loaded whole. Any other must be kept.
@@ -72,6 +78,13 @@ pub(crate) struct State {
     /// The memory of the sweeps and the backlog. It is always kept: a full node would evict for it, or find no room.
     set_aside: Charge,
     pub(super) stats: Persistence,
+}
+
+/// The copies that were loaded, and their snapshot's occasion and age.
+pub(crate) struct Restored {
+    pub(crate) ranges: RangeSet,
+    pub(crate) occasion: Occasion,
+    pub(crate) age_ms: u64,
 }
 
 impl State {
@@ -111,12 +124,15 @@ impl Snapshots {
             seeds: found.seeds,
             primaries: found.primaries,
             skips_evictable: found.skips_evictable,
+            lacks_flash: found.lacks_flash,
             is_active: AtomicBool::new(load.is_some()),
             is_loading: AtomicBool::new(load.is_some()),
 
             state: Mutex::new(State {
                 load,
                 restored: None,
+                saved_ranges: RangeSet::EMPTY,
+                keeps_closing: false,
                 is_unused: false,
                 replaceable: None,
                 attempt: None,
@@ -281,16 +297,28 @@ impl Snapshots {
         }
     }
 
-    /// The cluster has restarted without this node, so its snapshot may have the only copies of some keys.
-    pub(crate) fn keep_unused(&self) {
-        lock(&self.state).replaceable = None;
+    /// The snapshot may have the only copies of some keys, so no later one may replace it.
+    pub(crate) fn keep_file(&self) {
+        let mut state = lock(&self.state);
+        if state.replaceable.take().is_none() {
+            return;
+        }
         tracing::warn!(
-            "the cluster has restarted without this node's snapshot. {}; if keys are lost, `fulmar import` restores them",
+            "this node's snapshot may have keys that the cluster lacks. {}; `fulmar import` restores them",
             found::KEPT
         );
+        match &state.attempt {
+            Some(attempt) if attempt.is_closed() => state.keeps_closing = true,
+            Some(attempt) => attempt.file.keep_previous(),
+            None => {}
+        }
     }
 
-    pub(crate) fn take_restored(&self) -> Option<(RangeSet, Occasion)> {
+    pub(crate) fn saved_ranges(&self) -> RangeSet {
+        lock(&self.state).saved_ranges.clone()
+    }
+
+    pub(crate) fn take_restored(&self) -> Option<Restored> {
         lock(&self.state).restored.take()
     }
 

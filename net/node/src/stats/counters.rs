@@ -25,6 +25,9 @@ pub(crate) struct Counters {
     pub(crate) held_back_at: Counter,
     /// A gauge: 1 while its replicas lack values for which there is no memory.
     pub(crate) lacks_room: Counter,
+    /// The merges that its shard has yet to send, and the keys that their primaries have not taken.
+    pub(crate) merges: Counter,
+    pub(crate) unmerged_keys: Counter,
     pub(crate) buffers_exhausted: Counter,
     pub(crate) accepts_failed: Counter,
     pub(crate) delayed_commands: Counter,

@@ -34,6 +34,7 @@ fn topology() -> Topology {
         cores: 2,
         weight: 1,
         zone: Zone::default(),
+        memory_mib: None,
     };
     let mut parts = Topology::founded(CLUSTER, member(1), 2).to_parts();
     parts.epoch = Epoch(7);
@@ -420,7 +421,7 @@ fn info_tells_what_a_failover_would_lose() {
         ms: entries * 3,
     };
     stats.shards.replication.followers = vec![lag(3, 0, 7), lag(2, 1, 2)];
-    stats.shards.replication.divergent_keys = 4;
+    stats.shards.replication.counts.divergent_keys = 4;
     stats.cluster.forwards_sent = 11;
     stats.cluster.lost_ranges = 12;
     let report = Report {

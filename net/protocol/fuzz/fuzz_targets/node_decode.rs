@@ -58,6 +58,7 @@ fn encode(frame: &Frame<'_>) -> Option<Vec<u8>> {
         Frame::Batch(payload) => put(encoder.batch(), payload),
         Frame::Cut(payload) => put(encoder.cut(), payload),
         Frame::FollowerMessages(payload) => put(encoder.follower_messages(), payload),
+        Frame::Merge(payload) => put(encoder.merge(), payload),
         _ => return None,
     }
     Some(out)

@@ -109,6 +109,8 @@ pub enum Frame<'a> {
     Batch(&'a [u8]),
     /// Messages of a follower's core to its primary's core; encoded by `fulmar-cluster`.
     FollowerMessages(&'a [u8]),
+    /// A request or a reply of a merge, from format level 4 on.
+    Merge(&'a [u8]),
     /// The next batches are to be applied together; encoded by `fulmar-cluster`.
     Cut(&'a [u8]),
     /// When the following Batch was sent, by the sender's clock. A node that does not know this kind ignores
@@ -202,6 +204,7 @@ impl<'a> Frame<'a> {
                 bytes => Self::Published { bytes, is_last },
             },
             Kind::Batch => Self::Batch(body.rest()),
+            Kind::Merge => Self::Merge(body.rest()),
             Kind::Cut => Self::Cut(body.rest()),
             Kind::FollowerMessages => Self::FollowerMessages(body.rest()),
             Kind::Proof => {

@@ -176,6 +176,11 @@ impl<'o> Encoder<'o> {
         PayloadEncoder::new(self.out, Kind::FollowerMessages)
     }
 
+    /// Begins a request or a reply of a merge.
+    pub fn merge(&mut self) -> PayloadEncoder<'_> {
+        PayloadEncoder::new(self.out, Kind::Merge)
+    }
+
     /// A command, up to its first long argument. Then the parts of that must follow, and then
     /// [`arguments`](Self::arguments) with the rest of the iterator. If nothing is left in it, the last part
     /// ends the command.

@@ -41,6 +41,7 @@ pub(super) enum Kind {
     FollowerMessages = 33,
     Clock = 34,
     Cut = 35,
+    Merge = 36,
 }
 
 impl Kind {
@@ -66,6 +67,7 @@ impl Kind {
             33 => Self::FollowerMessages,
             34 => Self::Clock,
             35 => Self::Cut,
+            36 => Self::Merge,
             _ => return None,
         })
     }
@@ -83,7 +85,7 @@ impl Kind {
         match self {
             Self::Hello | Self::HelloReply | Self::Proof | Self::Goodbye => HELLO_BYTES_MAX,
             Self::Control | Self::Users => CONTROL_BYTES_MAX,
-            Self::Batch | Self::FollowerMessages => BATCH_BYTES_MAX,
+            Self::Batch | Self::FollowerMessages | Self::Merge => BATCH_BYTES_MAX,
             _ => DATA_BYTES_MAX,
         }
     }

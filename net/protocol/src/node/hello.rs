@@ -88,6 +88,9 @@ pub const FORMAT_LEVEL_2: u64 = 2;
 /// The same for level 3.
 pub const FORMAT_LEVEL_3: u64 = 4;
 
+/// A feature: the node understands format level 4.
+pub const FORMAT_LEVEL_4: u64 = 8;
+
 /// The identity of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {

@@ -46,8 +46,9 @@ pub use forward::{
 };
 pub use header::HEADER_BYTES;
 pub use hello::{
-    Agreed, CHALLENGE_BYTES, Challenge, FORMAT_LEVEL_2, FORMAT_LEVEL_3, Goodbye, Hello, HelloReply,
-    Identity, KEEPS_EARLIER, PROOF_BYTES, Proof, Purpose, VERSION_MAX, VERSION_MIN, Versions,
+    Agreed, CHALLENGE_BYTES, Challenge, FORMAT_LEVEL_2, FORMAT_LEVEL_3, FORMAT_LEVEL_4, Goodbye,
+    Hello, HelloReply, Identity, KEEPS_EARLIER, PROOF_BYTES, Proof, Purpose, VERSION_MAX,
+    VERSION_MIN, Versions,
 };
 pub use items::Items;
 pub use progress::{OutOfStep, Progress};
@@ -67,7 +68,7 @@ pub const CONTROL_BYTES_MAX: usize = 1024 * 1024;
 /// Longest frame of replication, header included.
 pub const BATCH_FRAME_BYTES_MAX: usize = 1024 * 1024;
 
-/// Longest body of Batch and FollowerMessages.
+/// Longest body of Batch, FollowerMessages and Merge.
 pub const BATCH_BYTES_MAX: usize = BATCH_FRAME_BYTES_MAX - HEADER_BYTES;
 
 /// Longest frame of all, and so the most that a reader keeps of an incomplete one.

@@ -50,6 +50,7 @@ pub(crate) enum Sample {
     Batch(Vec<u8>),
     Cut(Vec<u8>),
     FollowerMessages(Vec<u8>),
+    Merge(Vec<u8>),
 }
 
 impl Sample {
@@ -87,6 +88,7 @@ impl Sample {
             Self::Batch(payload) => put(encoder.batch(), payload),
             Self::Cut(payload) => put(encoder.cut(), payload),
             Self::FollowerMessages(payload) => put(encoder.follower_messages(), payload),
+            Self::Merge(payload) => put(encoder.merge(), payload),
         }
         out
     }
@@ -134,6 +136,7 @@ impl Sample {
             Frame::Batch(payload) => Self::Batch(payload.to_vec()),
             Frame::Cut(payload) => Self::Cut(payload.to_vec()),
             Frame::FollowerMessages(payload) => Self::FollowerMessages(payload.to_vec()),
+            Frame::Merge(payload) => Self::Merge(payload.to_vec()),
         }
     }
 }
@@ -335,6 +338,7 @@ fn replicating() -> impl Strategy<Value = Sample> {
         vec(any::<u8>(), 0..200).prop_map(Sample::Batch),
         vec(any::<u8>(), 0..20).prop_map(Sample::Cut),
         vec(any::<u8>(), 0..200).prop_map(Sample::FollowerMessages),
+        vec(any::<u8>(), 0..200).prop_map(Sample::Merge),
     ]
 }
 

@@ -132,6 +132,7 @@ impl ReadAt for OpenedSnapshot {
 
 enum Request {
     Append(Vec<u8>),
+    KeepPrevious,
     Close { is_whole: bool },
 }
 
@@ -151,6 +152,10 @@ impl NewSnapshot for Handle {
 
     fn backlog_bytes(&self) -> usize {
         self.backlog_bytes.load(Relaxed)
+    }
+
+    fn keep_previous(&self) {
+        let _ = self.requests.send(Request::KeepPrevious);
     }
 
     fn close(&self, is_whole: bool) {
@@ -195,6 +200,10 @@ impl Job {
             Request::Append(bytes) => {
                 self.backlog_bytes.fetch_sub(bytes.len(), Relaxed);
                 Some(bytes)
+            }
+            Request::KeepPrevious => {
+                self.replaces = None;
+                self.next()
             }
             Request::Close { is_whole } => {
                 self.is_whole = is_whole;
@@ -280,7 +289,7 @@ impl Job {
             let kept = kept.ok_or(io::ErrorKind::AlreadyExists)?;
             fs::rename(&self.path, &kept)?;
             tracing::warn!(
-                "the snapshot that was not loaded is now {}; delete it if it is not needed",
+                "a snapshot that may have the only copies of some keys is kept as {}; delete it if it is not needed",
                 kept.display()
             );
         }

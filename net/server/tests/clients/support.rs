@@ -46,6 +46,7 @@ impl Running {
             minority,
             rebuild_delay: Duration::ZERO,
             repeats_writes: false,
+            is_vote_only: false,
             drain_timeout: Duration::from_secs(20),
             hang_timeout: Duration::from_secs(60),
             replica_lag_ms_max: 250,

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use fulmar_cluster::replication::{Address, Header, RemoteCore};
 use fulmar_cluster::{ClusterSecret, Epoch, Incarnation, NodeId, Role, ShardIndex};
 use fulmar_protocol::node::{
-    Blob, Decoded, Decoder, Encoder, FORMAT_LEVEL_2, FORMAT_LEVEL_3, Fence, ForwardHead,
-    ForwardOptions, ForwardStatus, Frame, Goodbye, Hello, Identity, PART_BYTES_MAX, Proof, Purpose,
-    ReplyForm, Versions,
+    Blob, Decoded, Decoder, Encoder, FORMAT_LEVEL_2, FORMAT_LEVEL_3, FORMAT_LEVEL_4, Fence,
+    ForwardHead, ForwardOptions, ForwardStatus, Frame, Goodbye, Hello, Identity, PART_BYTES_MAX,
+    Proof, Purpose, ReplyForm, Versions,
 };
 
 use super::node::{Node, connect, ends, read_some, wait};
@@ -53,7 +53,7 @@ impl FakeNode {
         };
         fake.say(|encoder| {
             encoder.hello(&Hello {
-                versions: Versions::own(FORMAT_LEVEL_2 | FORMAT_LEVEL_3),
+                versions: Versions::own(FORMAT_LEVEL_2 | FORMAT_LEVEL_3 | FORMAT_LEVEL_4),
                 identity: own,
                 purpose,
                 challenge: [5; 32],
@@ -413,7 +413,7 @@ fn an_answer_with_another_secret_is_wrong() {
     let mut out = Vec::new();
     let mut encoder = Encoder::new(&mut out);
     encoder.hello(&Hello {
-        versions: Versions::own(FORMAT_LEVEL_2 | FORMAT_LEVEL_3),
+        versions: Versions::own(FORMAT_LEVEL_2 | FORMAT_LEVEL_3 | FORMAT_LEVEL_4),
         identity: OWN,
         purpose: Purpose::Control,
         challenge: [5; 32],

@@ -9,8 +9,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use fulmar_protocol::node::{
-    Decoded, Decoder, Encoder, FORMAT_LEVEL_2, FORMAT_LEVEL_3, Frame, Hello, Identity, Purpose,
-    Versions,
+    Decoded, Decoder, Encoder, FORMAT_LEVEL_2, FORMAT_LEVEL_3, FORMAT_LEVEL_4, Frame, Hello,
+    Identity, Purpose, Versions,
 };
 use fulmar_server::Server;
 use tempfile::TempDir;
@@ -76,7 +76,7 @@ fn clusters_do_not_merge() {
 fn hello() -> Vec<u8> {
     let mut out = Vec::new();
     Encoder::new(&mut out).hello(&Hello {
-        versions: Versions::own(FORMAT_LEVEL_2 | FORMAT_LEVEL_3),
+        versions: Versions::own(FORMAT_LEVEL_2 | FORMAT_LEVEL_3 | FORMAT_LEVEL_4),
         identity: Identity {
             cluster: 0,
             node: 77,

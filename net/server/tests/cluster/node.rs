@@ -112,6 +112,7 @@ pub(crate) fn config(secret: &[u8], join: Vec<SocketAddr>, directory: &Path) -> 
             minority: Minority::Serve,
             rebuild_delay: Duration::from_secs(60),
             repeats_writes: false,
+            is_vote_only: false,
             drain_timeout: Duration::from_secs(20),
             hang_timeout: Duration::from_secs(60),
             replica_lag_ms_max: 250,

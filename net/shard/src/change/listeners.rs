@@ -216,6 +216,7 @@ mod tests {
             cores: 1,
             weight: 1,
             zone: Zone::default(),
+            memory_mib: None,
         };
         let founded = Topology::founded(ClusterId(1), member(1), 1);
         let (homes, limits) = (HomeTable::even(1), Limits::for_memory(16 << 20));

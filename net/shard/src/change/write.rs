@@ -332,6 +332,23 @@ impl Shard {
             self.note_missing_receipts(now);
         }
         self.depose_locks(topology, now);
+        self.replicate(now, |replication, store| {
+            replication.collect_invalidations(topology, store);
+        });
+        if let Some(replica) = self
+            .replica
+            .as_mut()
+            .filter(|one| one.replication.merges_count() == 0)
+        {
+            replica.former_labels = replica.labels;
+        }
+        // The writes in a snapshot have no receipts.
+        if self
+            .replication()
+            .is_some_and(|one| one.promotes_restored(topology))
+        {
+            self.note_missing_receipts(now);
+        }
         self.drop_labels(topology);
         let was_sole_primary = self.replication().is_some_and(|one| one.is_sole_primary());
         let roles: Vec<Role> = Range::all().map(|range| role(self, range)).collect();

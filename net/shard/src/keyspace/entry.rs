@@ -17,7 +17,7 @@ use crate::survey::Touch;
 use crate::value_sink::{LONG_REPLY_BYTES, SHORT_VALUE_BYTES};
 use crate::{
     Account, Charge, Content, Databases, Edit, Extent, KeyEvent, LEASED_BYTES_MIN, Leased, Now,
-    Purpose, Reservations, Shard, ValueSink,
+    Patterns, Purpose, Reservations, Shard, ValueSink, patterns,
 };
 
 /// A key, which may not exist.
@@ -197,7 +197,15 @@ impl<'s, 'k> Entry<'s, 'k> {
             Expiry::At(_) => KeyEvent::Expire,
             _ => KeyEvent::Persist,
         };
+        self.shard.expect_expiry(&self.key, expiry, self.now);
         self.edit(event, Extent::of(&[]), |edit| edit.set_expiry(expiry))
+    }
+
+    /// To be called before a write that happens only if the key or field is missing. If a partition discards such a
+    /// write, the other side keeps its value, which may be a lock.
+    #[inline]
+    pub fn expect_addition(&mut self) {
+        self.shard.expect_addition();
     }
 
     /// True if it existed.
@@ -211,11 +219,14 @@ impl<'s, 'k> Entry<'s, 'k> {
         &mut self,
         (cursor, count): (u64, usize),
         deletes: bool,
-        is_wanted: &dyn Fn(&[u8]) -> bool,
+        wanted: &Patterns,
     ) -> (u64, usize) {
+        if deletes && cursor == 0 {
+            self.shard.track_patterns(&self.key, wanted, self.now);
+        }
         let (database, mut found) = (self.key.database(), KeyList::default());
         let next = (self.shard.cache).scan_range_any(&self.key, cursor, count, &mut |item| {
-            if is_wanted(item.key()) {
+            if patterns::is_match(wanted.as_bytes(), item.key()) {
                 found.push(item.key());
             }
         });

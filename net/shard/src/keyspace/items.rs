@@ -127,6 +127,9 @@ impl Entry<'_, '_> {
         attributes: Attributes,
         event: Option<KeyEvent>,
     ) -> Result<(), CommandError> {
+        if event == Some(KeyEvent::Expire) {
+            self.shard.expect_expiry(&self.key, expiry, self.now);
+        }
         (self.shard).set_attributes(&self.key, (expiry, attributes), event, self.now)
     }
 

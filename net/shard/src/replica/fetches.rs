@@ -18,7 +18,7 @@ impl Shard {
         for (database, name, wanted) in wishes {
             let key = self.cache.key(&name).in_database(database);
             if wanted == Wanted::Overdue {
-                probe::report_lost_copy(&name);
+                probe::report_loss(&name, probe::Loss::Copy);
             }
             match wanted {
                 Wanted::NoMore => self.cache.release_value(&key),

@@ -2,6 +2,8 @@
 //!
 //! A value that is sent meanwhile has a stamp that no effect fits, so its follower asks for it again.
 
+use std::collections::BTreeSet;
+
 use fulmar_cluster::replication::Stamp;
 use fulmar_cluster::{Epoch, Seq};
 use fulmar_engine::Database;
@@ -22,7 +24,11 @@ const BRIEF_EFFECT_BYTES: usize = 128 << 10;
 const VALUE_FACTOR: usize = 32;
 
 #[derive(Default)]
-pub(crate) struct HeldWrites(Vec<(Database, Box<[u8]>, Held)>);
+pub(crate) struct HeldWrites {
+    writes: Vec<(Database, Box<[u8]>, Held)>,
+    /// The hashes of the keys that they invalidate.
+    pub(super) invalidated: BTreeSet<u64>,
+}
 
 enum Held {
     Edited(Stamp, Vec<u8>),
@@ -41,7 +47,7 @@ impl HeldWrites {
         let is_same =
             |database: Database, name: &[u8]| (database, name) == (key.database(), key.bytes());
         let last = self
-            .0
+            .writes
             .last_mut()
             .filter(|(database, name, _)| is_same(*database, name))
             .map(|(.., held)| held);
@@ -62,11 +68,11 @@ impl HeldWrites {
             (_, Effect::Missing) => Some(Held::Other(Effect::Missing)),
         };
         if let Some(held) = held {
-            self.0.pop_if(|(database, name, last)| {
+            self.writes.pop_if(|(database, name, last)| {
                 is_same(*database, name)
                     && matches!((last, &held), (Held::Edited(..), Held::Other(_)))
             });
-            self.0.push((key.database(), key.bytes().into(), held));
+            self.writes.push((key.database(), key.bytes().into(), held));
         }
         set_stamp(cache, key, Some(UNLOGGED));
     }
@@ -85,7 +91,11 @@ impl Shard {
         let Some(replica) = &mut self.replica else {
             return;
         };
-        for (database, name, held) in replica.held.take().map_or_else(Vec::new, |all| all.0) {
+        let all = replica
+            .held
+            .take()
+            .map_or_else(HeldWrites::default, |all| *all);
+        for (database, name, held) in all.writes {
             let key = self.cache.key(&name).in_database(database);
             let effect = match &held {
                 Held::Other(effect) => *effect,
@@ -111,7 +121,12 @@ impl Shard {
                     Effect::Edited(before.filter(|_| pays && fits), edits)
                 }
             };
-            replica.log_write(&mut self.cache, &key, effect, now);
+            replica.append(
+                &mut self.cache,
+                &key,
+                (effect, all.invalidated.contains(&key.hash())),
+                now,
+            );
         }
         replica.last_logged = None;
     }

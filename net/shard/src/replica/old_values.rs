@@ -166,7 +166,7 @@ impl OldValue {
     /// Calls `visit` unless the key was missing or has expired.
     pub(super) fn visit(&self, now: Time, visit: &mut dyn FnMut(ItemView<'_>)) {
         if self.was_on_flash {
-            probe::report_lost_copy(self.key());
+            probe::report_loss(self.key(), probe::Loss::Copy);
         } else if !self.record.is_expired(now) {
             let value = &self.bytes[self.key_end..];
             visit(ItemView {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use fulmar_cluster::Range;
 use fulmar_cluster::replication::Receipts;
 use fulmar_cluster::replication::{
-    Elements, ItemHead, ItemView, LogOffset, Pinned, StageId, Stamp, Store, Wanted,
+    Elements, ItemHead, ItemView, LogOffset, MergeStore, Pinned, StageId, Stamp, Store, Wanted,
 };
 use fulmar_engine::{Cache, Expiry, Item, Key, KeyHasher, Time};
 
 use super::fetches::Wish;
-use super::names::{Names, WHOLE_DATABASES_COUNT};
+use super::names::{Labels, Names, WHOLE_DATABASES_COUNT};
 use super::old_values::OldValues;
 use super::pieces::{Arriving, Source};
 use super::pins::Pins;
@@ -36,6 +36,8 @@ pub struct ShardStore<'s> {
     pub(super) receipts: &'s mut Receipts,
     pub(super) hasher: KeyHasher,
     pub(super) names: Names,
+    pub(super) former_labels: Labels,
+    pub(super) value_bytes_max: usize,
     pub(super) time: Time,
     /// How long the changes that are being applied were on their way: the time to live of their keys is
     /// shorter by this.
@@ -44,7 +46,7 @@ pub struct ShardStore<'s> {
 }
 
 impl ShardStore<'_> {
-    fn key<'k>(&self, range: Range, name: &'k [u8]) -> Key<'k> {
+    pub(super) fn key<'k>(&self, range: Range, name: &'k [u8]) -> Key<'k> {
         let (database, key) = self.names.resolve(range, name);
         Key::new(key, database.range(range.index()), self.hasher.hash(key))
     }
@@ -121,7 +123,7 @@ impl ShardStore<'_> {
     }
 
     #[inline(always)]
-    fn emit<'a>(&mut self, change: impl FnOnce() -> Change<'a>) {
+    pub(super) fn emit<'a>(&mut self, change: impl FnOnce() -> Change<'a>) {
         self.consumers.emit(change, self.cache, self.time);
     }
 
@@ -171,6 +173,10 @@ impl ShardStore<'_> {
 }
 
 impl Store for ShardStore<'_> {
+    fn for_merges(&mut self) -> Option<&mut dyn MergeStore> {
+        Some(self)
+    }
+
     fn read(&self, range: Range, key: &[u8], visit: &mut dyn FnMut(ItemView<'_>)) -> bool {
         let item = self.cache.peek_any(&self.key(range, key), self.time);
         let Some(item) = item else {

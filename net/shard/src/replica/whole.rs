@@ -1,18 +1,18 @@
 //! A shard in the layout `whole`, where it has the same role for all its ranges, and several databases.
 
 use fulmar_cluster::replication::Replication;
-use fulmar_cluster::{Range, Time, Topology};
+use fulmar_cluster::{Time, Topology};
 use fulmar_engine::Database;
 
 use super::{Labels, Replica};
 use crate::{Access, Change, Now, Shard};
 
 impl Replica {
-    /// Followers get the labels with each cut. The entry, of the empty key, makes the swap a write that WAIT and a failover count.
+    /// Followers get the labels with each cut.
     pub(super) fn log_swap(&mut self, both: [Database; 2], now: Now) {
         self.labels.swap(both);
         self.replication
-            .log_change(Range::of(b""), b"", now.cluster_time());
+            .log_swap(both.map(|one| one.0), now.cluster_time());
     }
 }
 

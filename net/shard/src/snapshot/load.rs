@@ -7,7 +7,7 @@ use fulmar_engine::flash::Location;
 use fulmar_engine::{Cache, Database, Dictionary, Eviction, Expiry, Freshness, Key, Shares, Time};
 
 use super::record::{Kind, Record, compressed, location};
-use super::summary::{Stream, Summary};
+use super::summary::{Occasion, Stream, Summary};
 use crate::change::effect::apply_effect;
 use crate::transfer::{Assembler, ItemRecord};
 use crate::{DelayedFlush, Labels, Now, PREFETCH_KEYS_MAX, Placement, Shard};
@@ -171,18 +171,11 @@ impl Shard {
                 .zip(labels)
                 .filter(|&(_, labels)| labels == replica.labels)
             {
-                replica.replication.restore_copies(&stream.copies);
+                replica
+                    .replication
+                    .restore_copies(&stream.copies, summary.occasion != Occasion::Running);
             }
         }
-    }
-
-    /// In a cluster, it then takes only these ranges.
-    pub fn load_only(&mut self, ranges: &RangeSet) {
-        self.replica.iter_mut().for_each(|replica| {
-            replica
-                .replication
-                .forget_restored(|range| !ranges.contains(range));
-        });
     }
 
     /// Applies those records of a block that are for this shard.

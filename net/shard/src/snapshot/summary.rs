@@ -15,6 +15,7 @@ use crate::SHARDS_COUNT_MAX;
 pub(super) const FLUSH_LABEL: Label = Label::MAX;
 /// Their keys.
 pub(super) const FLUSH_KEYS: [&[u8]; 2] = [b"asked", b"due"];
+const SAVING_KEY: &[u8] = b"saving";
 
 /// When a snapshot was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +81,24 @@ impl Summary {
         let last = |stream: &Stream| stream.databases.iter().rposition(|&(_, count)| count > 0);
         let highest = self.streams.iter().filter_map(last).max();
         highest.map_or(0, |number| number + 1)
+    }
+
+    /// How long it took to write; 0 if an earlier release wrote it.
+    pub fn saving_ms(&self) -> u64 {
+        let mut all = self.streams.iter();
+        all.find_map(|stream| stream.deadlines.get(&FLUSH_LABEL)?.get(SAVING_KEY).copied())
+            .unwrap_or(0)
+    }
+
+    /// Records how long it took to write, where earlier releases ignore it.
+    pub fn set_saving_ms(&mut self, ms: u64) {
+        if let Some(stream) = self.streams.first_mut() {
+            stream
+                .deadlines
+                .entry(FLUSH_LABEL)
+                .or_default()
+                .insert(SAVING_KEY.to_vec(), ms);
+        }
     }
 
     /// Its whole copies of ranges, if it is of a cluster's node.

@@ -62,6 +62,7 @@ pub(crate) const ROOMY: Sizes = Sizes {
         log_age_ms_max: 60_000,
         window_bytes_max: 1 << 20,
         sync_bytes_per_second: u64::MAX,
+        changed_keys_bytes_max: 0,
     },
     format_level: FormatLevel::NEWEST,
 };
@@ -603,5 +604,6 @@ fn member(node: &Node) -> Member {
         cores: u16::try_from(node.shards.len()).expect("few cores"),
         weight: 1,
         zone: Zone::default(),
+        memory_mib: None,
     }
 }

@@ -27,11 +27,16 @@ macro_rules! excuses {
 excuses! {
     Failover: "internals/cluster.md", "A failover loses the writes that the replica lacks.";
     LostRange: "tasks/cluster.md", "`lost` counts ranges that had no complete copy";
-    IncompleteCopy: "internals/cluster.md", "The range counts as lost in the cases 3 and 5, and when an incomplete copy is promoted.";
+    IncompleteCopy: "internals/cluster.md", "The range counts as lost in the last three cases, even if a late copy brings its keys back.";
     CatchingUp: "tasks/layouts.md", "A replica that catches up may have a part of a transaction";
     InexactFailover: "tasks/layouts.md", "If it is promoted just then, it keeps that part";
     OtherSide: "tasks/cluster.md", "the branch's writes are discarded when the partition heals";
     OldSnapshot: "tasks/back-up.md", "it brings back values and locks that were deleted since";
+    Invalidated: "guarantees.md", "The key is dropped even if the other side has written it since";
+    ProtectedKey: "guarantees.md", "Queues, and keys that may not be evicted, keep the other side's values.";
+    AbsentReplica: "known-issues.md", "A replica that is disconnected during a `DELMATCH`";
+    LateCopy: "tasks/back-up.md", "Late keys come back one by one, so a transaction may be restored in part.";
+    NoMerges: "internals/merges.md", "Below format level 4 nothing is merged";
     Evicted: "guarantees.md", "Each node evicts independently";
     FailedStore: "reference/memcached.md", "a `set` that finds no memory removes the old value";
     FailedGuardStore: "reference/guard.md", "a store that finds no memory lets one more caller compute";
@@ -42,6 +47,7 @@ excuses! {
     SlowHandOver: "internals/cluster.md", "clients get TRYAGAIN within 3 s while the pause continues";
     UnknownOutcome: "internals/cluster.md", "no primary of its range can be reached within its 3 s";
     PartialWrite: "reference/differences.md", "A write on several nodes that is partly executed";
+    Overtaken: "internals/cluster.md", "If its client has meanwhile written to the same key, it fails instead";
     LongReceipt: "internals/cluster.md", "its reply is longer than 16 KiB";
     RefusedRepeat: "internals/cluster.md", "may or may not have survived a failover, and its repetition is refused";
     LateWrite: "reference/differences.md", "Such a write may still be executed after those of its client's next connection.";
@@ -126,6 +132,7 @@ impl Timeline {
     /// Whether the keys may lack writes of that time.
     pub(crate) fn excuses_loss(&self, case: &Case) -> bool {
         self.excuse(Excuse::Evicted, case, self.was_evicted(case))
+            || self.excuse(Excuse::Invalidated, case, self.was_invalidated(case))
             || self.excuse(Excuse::Failover, case, self.has_failed_over(case))
     }
 

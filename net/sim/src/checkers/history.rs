@@ -118,7 +118,6 @@ impl History {
         key: &str,
         number: u64,
         outcome: Outcome,
-        timeline: &Timeline,
         now: u64,
     ) -> Verdict {
         if outcome == Outcome::NotExecuted {
@@ -129,13 +128,8 @@ impl History {
         if outcome == Outcome::Done {
             write.known_at.get_or_insert(now);
         }
-        // Its receipt was lost together with it.
-        let is_lost = |at| {
-            let case = Case::of_key(key, at..now);
-            timeline.excuse(Excuse::Failover, &case, timeline.has_failed_over(&case))
-        };
         require(
-            outcome != Outcome::NotExecuted || write.known_at.is_none_or(is_lost),
+            outcome != Outcome::NotExecuted || write.known_at.is_none(),
             || format!("write {number} of {key} was read, and then reported as not executed"),
         )
     }
@@ -190,12 +184,7 @@ impl History {
                 format!("{key} has {reply:?}, which nobody has written")
             })?;
             let write = write.expect("it was required");
-            // A primary that was replaced may still show what its successor has cancelled.
-            let is_lost = || {
-                let case = read.case(now);
-                timeline.excuse(Excuse::Failover, &case, timeline.was_left_out(&case))
-            };
-            require(write.outcome != Outcome::NotExecuted || is_lost(), || {
+            require(write.outcome != Outcome::NotExecuted, || {
                 format!("{key} has write {number}, which was reported as not executed")
             })?;
             // A read whose link broke is sent again, after the writes behind it.
@@ -213,9 +202,7 @@ impl History {
             require(!is_later || may_be_repeated(), || {
                 format!("write {number} of {key} has overtaken a read of its connection")
             })?;
-            if write.outcome != Outcome::NotExecuted {
-                write.known_at.get_or_insert(now);
-            }
+            write.known_at.get_or_insert(now);
         }
         self.check_age(read, reply, timeline, now)
     }
@@ -285,19 +272,19 @@ impl History {
             numbered()
                 .filter(is_seen)
                 .any(|(_, write)| write.may_follow(due)),
-        ) || excuse(Excuse::Evicted, is_gone && timeline.was_evicted(since))
-            || excuse(
-                Excuse::LostRange,
-                is_gone && timeline.may_be_empty(key, &due.access(), access),
-            )
-            || excuse(
-                Excuse::FailedStore,
-                is_gone && timeline.was_full(since) && numbered().any(has_failed),
-            )
-            || excuse(
-                Excuse::OldSnapshot,
-                timeline.setup.restores_protected_keys() && timeline.has_failed_over(since),
-            )
+        ) || excuse(
+            Excuse::Evicted,
+            is_gone && timeline.was_evicted_at(since, read.is_at_replica),
+        ) || excuse(
+            Excuse::Invalidated,
+            is_gone && timeline.was_invalidated(since),
+        ) || excuse(
+            Excuse::LostRange,
+            is_gone && timeline.may_be_empty(key, &due.access(), access),
+        ) || excuse(
+            Excuse::FailedStore,
+            is_gone && timeline.was_full(since) && numbered().any(has_failed),
+        ) || excuse(Excuse::OldSnapshot, timeline.may_be_rolled_back(since))
             || read.is_at_replica && may_lag(since, read.stale_us, timeline);
         require(is_excused, || {
             let (machine, known_ms) = (read.sender.machine, due.known_at.unwrap_or(0) / MS);

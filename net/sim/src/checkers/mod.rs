@@ -8,6 +8,7 @@ mod excuses;
 pub(crate) mod expiry;
 pub(crate) mod guard;
 pub(crate) mod history;
+pub(crate) mod invalidations;
 pub(crate) mod losses;
 pub(crate) mod memory;
 pub(crate) mod messages;
@@ -32,6 +33,7 @@ pub(crate) use self::excuses::Case;
 pub use self::excuses::Excuse;
 use self::guard::Guard;
 use self::history::History;
+use self::invalidations::Invalidations;
 use self::losses::Losses;
 use self::messages::Messages;
 use self::queues::Queues;
@@ -68,6 +70,7 @@ pub(crate) struct Checkers {
     pub(crate) history: History,
     pub(crate) counters: Counters,
     pub(crate) guard: Guard,
+    pub(crate) invalidations: Invalidations,
     pub(crate) losses: Losses,
     pub(crate) messages: Messages,
     pub(crate) queues: Queues,
@@ -78,6 +81,7 @@ impl Checkers {
     pub(crate) fn new(plan: &Plan) -> Self {
         Self {
             timeline: Timeline::new(&plan.setup),
+            invalidations: Invalidations::default(),
             losses: Losses::default(),
             history: History::default(),
             counters: Counters::default(),

@@ -19,7 +19,7 @@ type Content = BTreeMap<(u8, Vec<u8>), (Option<Vec<u8>>, Option<u64>)>;
 pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> Result<(), String> {
     let may_be_missing = |key: &[u8]| {
         let case = &Case::of_key(&String::from_utf8_lossy(key), 0..now);
-        timeline.excuse(Excuse::Evicted, case, timeline.was_evicted(case))
+        timeline.excuse(Excuse::Evicted, case, timeline.was_evicted_at(case, true))
     };
     let may_be_shifted = |key: &[u8]| {
         let case = &Case::of_key(&String::from_utf8_lossy(key), 0..now);

@@ -26,6 +26,8 @@ pub(crate) struct Traits {
     /// Its client knows the slot map.
     pub(crate) follows_map: bool,
     pub(crate) is_at_replica: bool,
+    /// A later command of its pipeline may use one of its keys.
+    pub(crate) is_followed: bool,
     pub(crate) is_scan: bool,
     pub(crate) is_watching: bool,
     /// A command of its transaction was refused.
@@ -88,22 +90,40 @@ pub(crate) fn check_errors(
         )
     };
     let is_disturbed = || timeline.was_struck(case) || timeline.was_changing(case);
+    let is_overtaken = || {
+        excuse(
+            Excuse::Overtaken,
+            traits.is_followed && timeline.was_struck(case),
+        )
+    };
     let has_long_script = || excuse(Excuse::BusyScript, timeline.had_long_script(case));
     let has_reason = match (reply.failure(), text.split(' ').next()) {
         (Some(Failure::Unavailable), _) => {
-            excuse(Excuse::Unavailable, is_disturbed())
-                || excuse(
-                    Excuse::LapsedReservation,
-                    traits.is_watching && timeline.busy_us(case) > 1_000 * MS,
-                )
-                || excuse(
-                    Excuse::OldFormatLevel,
-                    timeline.setup.is_upgraded && traits.is_scan && timeline.was_moving(case),
-                )
-                || is_slow_move()
+            excuse(
+                Excuse::Unavailable,
+                timeline.was_unreachable(case)
+                    || timeline.was_changing(case)
+                    || timeline.was_stopping(case),
+            ) || excuse(
+                Excuse::NoReceipts,
+                timeline.setup.is_upgraded && is_disturbed(),
+            ) || excuse(
+                Excuse::LapsedReservation,
+                traits.is_watching && timeline.busy_us(case) > 1_000 * MS,
+            ) || excuse(
+                Excuse::OldFormatLevel,
+                timeline.setup.is_upgraded && traits.is_scan && timeline.was_moving(case),
+            ) || is_slow_move()
+                || is_overtaken()
         }
         // Some nodes had room for their part of it.
-        (Some(Failure::Unknown), _) if text.contains("OOM") => is_full(),
+        (Some(Failure::Unknown), _) if text.contains("OOM") => {
+            let is_full = traits.stores && timeline.was_full(case);
+            excuse(
+                Excuse::PartialWrite,
+                is_full && has_several_slots(case) && !timeline.setup.is_one_server(),
+            ) || excuse(Excuse::RefusedRepeat, is_full && timeline.was_struck(case))
+        }
         (Some(Failure::Unknown), _) if text.contains("BUSY") => has_long_script(),
         (Some(Failure::Unknown), _) if text.contains("Script ended") => {
             excuse(
@@ -131,6 +151,7 @@ pub(crate) fn check_errors(
                         && (timeline.was_stopping(case) || case.keys.is_none() && is_disturbed()),
                 )
                 || is_slow_move()
+                || is_overtaken()
         }
         (Some(Failure::OutOfMemory), _) => {
             excuse(Excuse::LongReply, traits.asks_too_much) || is_full()
@@ -162,10 +183,12 @@ pub(crate) fn check_disconnection(
     machine: usize,
     opened_at: u64,
     is_at_replica: bool,
+    is_broadcast: bool,
 ) -> Verdict {
     require(
         timeline.stopped_at[machine] >= Some(opened_at)
-            || is_at_replica && timeline.was_spread_since(opened_at),
+            || is_at_replica && timeline.was_spread_since(opened_at)
+            || is_broadcast && timeline.was_standby(machine, opened_at),
         || format!("node {machine} runs, but has closed a connection"),
     )
 }

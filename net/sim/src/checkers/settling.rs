@@ -22,7 +22,11 @@ pub(crate) fn check(processes: &[&Process], setup: &Setup) -> Result<(), String>
         .collect();
     let views = views.ok_or("a node has no cluster")?;
     let first = views.first().ok_or("no node runs")?.topology();
-    let replicas = usize::from(setup.replicas).min(views.len() - 1);
+    let holders = first
+        .members()
+        .iter()
+        .filter(|member| !member.is_vote_only());
+    let replicas = usize::from(setup.replicas).min(holders.count().saturating_sub(1));
     let is_ready = |view: &ClusterView| {
         view.status().is_ready
             && !view.status().is_provisional
@@ -30,6 +34,11 @@ pub(crate) fn check(processes: &[&Process], setup: &Setup) -> Result<(), String>
     };
     let problem = if !views.iter().all(|view| is_ready(view)) {
         "a node is not ready"
+    } else if processes
+        .iter()
+        .any(|process| process.node.merges_count() > 0)
+    {
+        "a node has something to merge"
     } else if views
         .iter()
         .any(|view| view.topology().epoch() != first.epoch())

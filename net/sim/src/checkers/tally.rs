@@ -6,7 +6,7 @@ use std::fmt;
 use super::excuses::Excuse;
 
 /// The checkers, and how many verdicts each must give in a hundred seeds. That is about a tenth of the usual.
-const VERDICTS_MIN: [(&str, u64); 27] = [
+const VERDICTS_MIN: [(&str, u64); 28] = [
     ("batches", 1_000),
     ("counters", 500),
     ("dictionaries", 300),
@@ -16,6 +16,7 @@ const VERDICTS_MIN: [(&str, u64); 27] = [
     ("flash", 300),
     ("guard", 30),
     ("history", 30_000),
+    ("invalidations", 400),
     ("losses", 7),
     ("matching", 400),
     ("members", 1_000),

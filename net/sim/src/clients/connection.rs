@@ -41,6 +41,8 @@ pub(crate) struct Connection {
     look_at: u64,
     /// How long its commands are meant to block.
     pub(super) blocks_us: u64,
+    /// Its client caches with BCAST.
+    pub(super) is_broadcast: bool,
     /// Pushes of RESP3 that came between the replies.
     pub(super) pushes: Vec<Reply>,
 }
@@ -73,6 +75,7 @@ impl Connection {
             asks_too_much: false,
             look_at: 0,
             blocks_us: 0,
+            is_broadcast: false,
             pushes: Vec::new(),
         })
     }
@@ -165,6 +168,11 @@ impl Connection {
             follows_map: sent.traits.follows_map || self.port == Port::ClusterClient,
             is_at_replica: self.port == Port::Replica,
             is_aborted: self.has_failed,
+            is_followed: reply.is_disturbed()
+                && self
+                    .unanswered
+                    .iter()
+                    .any(|later| later.may_share_key(&sent)),
             ..sent.traits
         };
         self.has_failed =
@@ -292,6 +300,7 @@ impl Connection {
                         self.machine,
                         self.opened_at,
                         self.port == Port::Replica,
+                        self.is_broadcast,
                     )
                 });
                 Poll::Ready(None)

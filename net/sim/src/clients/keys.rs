@@ -431,9 +431,7 @@ fn judge(client: &Client, step: Step, last: &Reply, written: &mut Vec<(String, u
             }
         };
         client.scene.judge("history", |checkers, now| {
-            checkers
-                .history
-                .end_write(&key, number, outcome, &checkers.timeline, now)
+            checkers.history.end_write(&key, number, outcome, now)
         });
         written.extend((outcome == Outcome::Done).then_some((key, number)));
     }

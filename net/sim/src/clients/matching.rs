@@ -7,7 +7,7 @@ use crate::checkers::{Case, Excuse, require};
 use crate::kernel::MS;
 
 /// DELMATCH outlasts most faults.
-const PATIENCE_US: u64 = 31_000 * MS;
+pub(super) const PATIENCE_US: u64 = 31_000 * MS;
 
 pub(super) async fn write_and_delete(client: &mut Client) -> Option<()> {
     let mut connection = client.connect(Port::Resp)?;

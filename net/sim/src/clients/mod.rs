@@ -12,6 +12,7 @@ mod expiry;
 mod guard;
 mod heavy;
 mod http;
+mod invalidations;
 mod keys;
 mod load;
 mod matching;
@@ -92,6 +93,8 @@ pub(crate) enum Workload {
     Guard,
     /// Deletes its keys by a pattern.
     Matching,
+    /// Deletes or replaces cached values.
+    Invalidator,
     /// Reads everybody's keys at the ports for replicas.
     ReplicaReads,
     /// Commands on keys from the command table, also sent to the reference.
@@ -178,6 +181,7 @@ impl Workload {
                 | Self::KeysByMap
                 | Self::KeysByHttp
                 | Self::Matching
+                | Self::Invalidator
                 | Self::ReplicaReads
                 | Self::OtherCommands
                 | Self::Publisher
@@ -212,6 +216,7 @@ impl Workload {
             Self::KeysByHttp => keys::through_any_node(client, Port::Http).await,
             Self::KeysByMemcached => keys::through_any_node(client, Port::Memcached).await,
             Self::Matching => matching::write_and_delete(client).await,
+            Self::Invalidator => invalidations::invalidate_one(client).await,
             Self::Guard => guard::read_or_compute(client).await,
             Self::KeysByMap => keys::by_map(client).await,
             Self::ReplicaReads => keys::at_replicas(client).await,
@@ -244,6 +249,7 @@ impl Workload {
             Self::LastReads => {
                 keys::read_all(client).await;
                 witnesses::read(client).await?;
+                invalidations::read_all(client).await?;
                 queues::take_rest(client).await
             }
             Self::Flush => {

@@ -37,6 +37,7 @@ pub(super) async fn give(client: &mut Client, order: Order) -> Option<()> {
                 .await?
                 .is_ok()
             {
+                send(client, machine, Port::Resp, "CLUSTER BRANCH").await;
                 client.sleep(100 * MS).await;
             }
             return Some(());

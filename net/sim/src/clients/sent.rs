@@ -51,6 +51,11 @@ impl Mode {
 }
 
 impl Sent {
+    pub(super) fn may_share_key(&self, other: &Self) -> bool {
+        let both = self.keys.as_ref().zip(other.keys.as_ref());
+        both.is_none_or(|(own, others)| own.iter().any(|key| others.contains(key)))
+    }
+
     fn of(command: &Command) -> Self {
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         let (spec, text) = (lookup(&args).ok(), |key: &[u8]| {

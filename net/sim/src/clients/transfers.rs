@@ -1,22 +1,33 @@
-//! In the layout `whole`, amounts that move between accounts add up to 0, also after a failover.
+//! Amounts that move between accounts add up to 0, also after a failover. In the layout `spread` they have one hash tag.
 
 use fulmar_node::Port;
 
 use super::{Client, Command, Reply, command, in_transaction};
 use crate::checkers::{Case, Excuse, require};
-use crate::plan::pick;
+use crate::plan::{Disk, pick};
 
 /// An account is a string and a field, in each of some databases. Databases 13 and 14 are swapped now and then, and 15 is
 /// flushed, so that one trades only with itself.
 const ACCOUNTS_COUNT: u8 = 6;
 const ADD_UP: &str = "local sum = 0 \
-    for _, database in ipairs{0, 13, 14, 15} do redis.call('SELECT', database) for n = 0, ARGV[2] - 1 do \
-        sum = sum + (redis.call('GET', ARGV[1] .. 's' .. n) or 0) + (redis.call('HGET', ARGV[1] .. 'h' .. n, 'f') or 0) \
+    for database in ARGV[2]:gmatch('%d+') do redis.call('SELECT', database) for n = 0, ARGV[1] - 1 do \
+        sum = sum + (redis.call('GET', KEYS[1] .. 's' .. n) or 0) + (redis.call('HGET', KEYS[1] .. 'h' .. n, 'f') or 0) \
     end end return sum";
 
 pub(super) async fn move_and_add_up(client: &mut Client) -> Option<()> {
     let (since, name) = (client.now(), client.fresh_name("account"));
-    let add_up = command!["EVAL_RO", ADD_UP, "0", name, ACCOUNTS_COUNT.to_string()];
+    let (name, databases) = match client.scene.setup.is_one_server() {
+        true => (name, "0 13 14 15"),
+        false => (format!("{{{name}}}"), "0"),
+    };
+    let add_up = command![
+        "EVAL_RO",
+        ADD_UP,
+        "1",
+        name,
+        ACCOUNTS_COUNT.to_string(),
+        databases
+    ];
     while client.pause().await {
         let Some(mut connection) = client.connect(Port::Resp) else {
             continue;
@@ -37,20 +48,23 @@ pub(super) async fn move_and_add_up(client: &mut Client) -> Option<()> {
                     let Some(sum) = replica.call(add_up.clone()).await else {
                         break;
                     };
-                    judge(client, &sum, since, true)?;
+                    judge(client, &sum, (&name, since), true)?;
                 }
             }
             let Some(replies) = connection.replies(commands.len()).await else {
                 break;
             };
-            judge(client, replies.last()?, since, false)?;
+            judge(client, replies.last()?, (&name, since), false)?;
         }
     }
     Some(())
 }
 
 fn step(client: &mut Client, name: &str) -> Vec<Command> {
-    let databases: &[&str] = if client.one_in(4) {
+    let has_databases = client.scene.setup.is_one_server();
+    let databases: &[&str] = if !has_databases {
+        &["0"]
+    } else if client.one_in(4) {
         &["15"]
     } else {
         &["0", "13", "14"]
@@ -66,14 +80,14 @@ fn step(client: &mut Client, name: &str) -> Vec<Command> {
     };
     let commands = [book(amount), book(-amount)].concat();
     match client.rng.u8(..100) {
-        0 => vec![command!["SELECT", "15"], command!["FLUSHDB"]],
-        1..5 => vec![command!["SWAPDB", "13", "14"]],
+        0 if has_databases => vec![command!["SELECT", "15"], command!["FLUSHDB"]],
+        1..5 if has_databases => vec![command!["SWAPDB", "13", "14"]],
         5..50 => in_transaction(commands),
         _ => {
             let script = "for _, line in ipairs(ARGV) do local words = {} \
                 for word in line:gmatch('%S+') do table.insert(words, word) end redis.call(unpack(words)) end";
             vec![
-                command!["EVAL", script, "0"]
+                command!["EVAL", script, "1", name]
                     .into_iter()
                     .chain(commands.iter().map(|words| words.join(&b' ')))
                     .collect(),
@@ -83,7 +97,12 @@ fn step(client: &mut Client, name: &str) -> Vec<Command> {
 }
 
 /// `None` if the sum is wrong, so that the client begins again with other accounts.
-fn judge(client: &Client, sum: &Reply, since: u64, is_at_replica: bool) -> Option<()> {
+fn judge(
+    client: &Client,
+    sum: &Reply,
+    (name, since): (&str, u64),
+    is_at_replica: bool,
+) -> Option<()> {
     let &Reply::Integer(sum) = sum else {
         return Some(());
     };
@@ -91,16 +110,35 @@ fn judge(client: &Client, sum: &Reply, since: u64, is_at_replica: bool) -> Optio
         let (timeline, case) = (
             &checkers.timeline,
             &Case {
-                keys: None,
+                keys: Some(
+                    (0..ACCOUNTS_COUNT)
+                        .flat_map(|number| ["s", "h"].map(|kind| format!("{name}{kind}{number}")))
+                        .collect(),
+                ),
                 machines: 0,
                 span: since..now,
             },
         );
         let was_reported = timeline.inexact_at.values().any(|&at| at >= since);
-        let may_be_behind = is_at_replica && !timeline.is_calm();
+        let may_be_behind = is_at_replica
+            && (!timeline.is_calm()
+                || client.scene.setup.is_one_server()
+                    && client.scene.setup.flash == Some(Disk::Faulty));
         let holds = sum == 0
             || timeline.excuse(Excuse::InexactFailover, case, was_reported)
-            || timeline.excuse(Excuse::CatchingUp, case, may_be_behind);
+            || timeline.excuse(Excuse::CatchingUp, case, may_be_behind)
+            || timeline.excuse(
+                Excuse::Evicted,
+                case,
+                timeline.was_evicted_at(case, is_at_replica),
+            )
+            || timeline.excuse(
+                Excuse::FullReplica,
+                case,
+                timeline.was_full(case) && (is_at_replica || timeline.has_failed_over(case)),
+            )
+            || timeline.excuse(Excuse::Invalidated, case, timeline.was_invalidated(case))
+            || timeline.excuse(Excuse::LateCopy, case, timeline.has_lost_copies(case));
         require(holds, || {
             format!("the accounts add up to {sum}; at a replica: {is_at_replica}")
         })

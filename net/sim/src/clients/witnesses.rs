@@ -2,7 +2,7 @@
 
 use fulmar_node::Port;
 
-use super::{Client, Reply, command};
+use super::{Client, Reply, command, invalidations};
 use crate::checkers::losses::witnesses;
 use crate::kernel::MS;
 
@@ -12,10 +12,11 @@ pub(super) async fn write(client: &mut Client) -> Option<()> {
     }
     let (mut connection, setup) = (client.connect_for_good(), client.scene.setup.clone());
     let mut commands: Vec<_> = witnesses().map(|key| command!["SET", key, "1"]).collect();
+    commands.extend(invalidations::first_writes(client));
     commands.push(command![
         "WAIT",
         usize::from(setup.replicas)
-            .min(setup.cores.len() - 1)
+            .min(setup.cores.len() - setup.voter.iter().len() - 1)
             .to_string(),
         "0"
     ]);

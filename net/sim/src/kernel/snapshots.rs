@@ -48,6 +48,9 @@ impl NewSnapshot for SimSnapshot {
         usize::try_from(bytes).expect("it was in memory")
     }
 
+    /// No node reads a kept file, so the machines have none.
+    fn keep_previous(&self) {}
+
     /// The file takes its place in one step, unless the process ends before.
     fn close(&self, is_whole: bool) {
         let (kernel, machine, bytes_max) = (self.kernel.clone(), self.machine, self.bytes_max);

@@ -2,6 +2,7 @@
 
 use fastrand::Rng;
 use fulmar_cluster::Layout;
+use fulmar_cluster::coordinator::timing::{LOADING_WAIT_MS, RESTART_WAIT_MS};
 use fulmar_node::Minority;
 
 use super::{Setup, pick};
@@ -124,14 +125,18 @@ pub(super) fn choose(setup: &Setup, rng: &mut Rng) -> Vec<Fault> {
         nodes_count: setup.cores.len(),
         faults: Vec::new(),
     };
-    match (setup.is_cluster, chooser.rng.u8(..20)) {
+    match (setup.is_cluster, chooser.rng.u8(..27)) {
         // They would disconnect an operator.
         _ if setup.is_unruly => chooser.add_any(1_200),
         _ if setup.is_upgraded && setup.cores.len() <= 3 && chooser.rng.bool() => {
             chooser.add_rolling_restart();
         }
         _ if setup.snapshot_ms.is_some() && chooser.rng.u8(..4) == 0 => chooser.add_stop(setup),
-        (true, 0) if setup.minority == Minority::Serve && setup.cores.len() > 2 => {
+        (true, 0)
+            if setup.minority == Minority::Serve
+                && setup.cores.len() > 2
+                && setup.voter.is_none() =>
+        {
             let kind = FaultKind::Adopt {
                 node: chooser.node(),
             };
@@ -141,7 +146,7 @@ pub(super) fn choose(setup: &Setup, rng: &mut Rng) -> Vec<Fault> {
                 kind,
             });
         }
-        (false, 6..16) if setup.restores_protected_keys() => chooser.add_crashes(),
+        (false, 6..22) if setup.restores_protected_keys() => chooser.add_crashes(),
         (_, 0) | (false, 1..6) => {}
         (false, _) => chooser.add_for_one_node(500),
         (true, 1..6) => chooser.add_changes(),
@@ -157,6 +162,8 @@ pub(super) fn choose(setup: &Setup, rng: &mut Rng) -> Vec<Fault> {
             }
         }
         (true, 13..15) => chooser.add_power_cut(),
+        (true, 20..24) => chooser.add_staggered_deaths(),
+        (true, 24..) if setup.cores.len() > 1 => chooser.add_fault_during_healing(),
         (true, _) => {
             for _ in 0..chooser.rng.u8(2..=6) {
                 let at_ms = chooser.rng.u64(300..4_000);
@@ -382,6 +389,45 @@ impl Chooser<'_> {
             let kind = self.kill(node);
             self.add(500, kind);
         }
+    }
+
+    /// Each dies while the loss of the one before is being repaired. They return in any order, before and after each time-out.
+    fn add_staggered_deaths(&mut self) {
+        let (mut nodes, mut at_ms) = (Vec::from_iter(0..self.nodes_count), 700);
+        self.rng.shuffle(&mut nodes);
+        nodes.truncate(self.rng.usize(2..=4));
+        let longest_ms = if self.rng.u8(..8) == 0 {
+            LOADING_WAIT_MS
+        } else {
+            RESTART_WAIT_MS
+        };
+        for node in nodes {
+            let for_ms =
+                pick(self.rng, &[0, 1_000, 3_000, longest_ms + 3_000]) + self.rng.u64(100..2_000);
+            let kind = self.kill(node);
+            self.faults.push(Fault {
+                at_ms,
+                for_ms,
+                kind,
+            });
+            at_ms += pick(self.rng, &[0, 0, 800, 2_800]) + self.rng.u64(..400);
+        }
+    }
+
+    /// The second fault comes while the sides of a partition are being merged.
+    fn add_fault_during_healing(&mut self) {
+        let (at_ms, for_ms) = (700, self.rng.u64(1_500..4_000));
+        let kind = FaultKind::Partition {
+            nodes: self.rng.u16(1..(1 << self.nodes_count) - 1),
+            is_one_way: false,
+        };
+        self.faults.push(Fault {
+            at_ms,
+            for_ms,
+            kind,
+        });
+        let after_ms = self.rng.u64(..1_200);
+        self.add_any(at_ms + for_ms + after_ms);
     }
 
     fn add_for_one_node(&mut self, at_ms: u64) {

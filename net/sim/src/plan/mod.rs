@@ -13,10 +13,12 @@ use fulmar_shard::Bug;
 
 pub(crate) use self::faults::{Fault, FaultKind};
 pub use self::shrink::shrink;
+use crate::checkers::invalidations::CACHED_COUNT;
 use crate::clients::Workload;
+use fulmar_cluster::coordinator::timing::LOADING_WAIT_MS;
 
 /// The bugs that this simulator must find. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
-pub const BUGS: [(Bug, &str); 29] = [
+pub const BUGS: [(Bug, &str); 32] = [
     (Bug::WritesIntoOpenCut, "Transfers"),
     (Bug::WaitsForQuorumForEver, ""),
     (Bug::WaitsAddUp, ""),
@@ -46,11 +48,20 @@ pub const BUGS: [(Bug, &str); 29] = [
     (Bug::ReportsFalseLoss, ""),
     (Bug::HidesLackOfRoom, "Filler"),
     (Bug::IgnoresMinimums, "Filler"),
+    (Bug::ForgetsInvalidations, "Partition"),
+    (Bug::IgnoresLateCopies, "loads_after_crash: true"),
+    (
+        Bug::LeadsWithoutData,
+        "layout: Whole, changes_layout: false, minority: Serve",
+    ),
 ];
 
 /// `--drain-timeout` and `--max-replica-lag-ms`.
 pub(crate) const DRAIN_MS_MAX: u64 = 10_000;
 pub(crate) const REPLICA_LAG_MS_MAX: u32 = 250;
+
+/// Several, since some wait at nodes that are cut off.
+const INVALIDATORS_COUNT: usize = 4;
 
 /// The nodes, clients and faults of a run. `Display` shows them.
 #[derive(Clone, Debug)]
@@ -75,6 +86,8 @@ pub(crate) struct Setup {
     pub(crate) is_cluster: bool,
     /// They find each other by one name, and not by a seed's address.
     pub(crate) has_name: bool,
+    /// The machine whose node only votes.
+    pub(crate) voter: Option<usize>,
     pub(crate) replicas: u8,
     pub(crate) layout: Layout,
     /// An operator changes that in the run.
@@ -134,16 +147,28 @@ pub(crate) struct Client {
     pub(crate) pause_ms: u64,
 }
 
+impl Client {
+    /// Makes its keys last, and a run of minutes affordable. Only a few kinds of clients can pause for long.
+    fn spread_over(&mut self, duration_ms: u64) {
+        if self.workload == Workload::Invalidator {
+            self.pause_ms = 2 * duration_ms * INVALIDATORS_COUNT as u64 / CACHED_COUNT as u64;
+        } else if duration_ms > LOADING_WAIT_MS {
+            (self.workload, self.pause_ms) = (Workload::Keys, 5_000);
+        }
+    }
+}
+
 impl Plan {
     /// The plan of a seed.
     pub fn new(seed: u64) -> Self {
         let rng = &mut Rng::with_seed(seed);
         let mut setup = Setup::new(rng);
         let faults = faults::choose(&setup, rng);
-        // If no node lived on, old values would come back as documented.
-        let is_kill = |fault: &&Fault| matches!(fault.kind, FaultKind::Kill { .. });
-        setup.loads_after_crash =
-            setup.cores.len() > faults.len() && faults.iter().filter(is_kill).count() == 1;
+        let is_kill = |fault: &Fault| matches!(fault.kind, FaultKind::Kill { .. });
+        setup.loads_after_crash = setup.is_cluster
+            && setup.snapshot_ms.is_some()
+            && faults.iter().any(is_kill)
+            && rng.u8(..5) > 0;
         let last_ms = faults.iter().map(Fault::end_ms).max();
         let (seed, mut clients) = (rng.u64(..), choose_clients(&setup, &faults, rng));
         setup.compression = pick(
@@ -191,10 +216,14 @@ impl Plan {
         {
             setup.brief_work_max = setup.brief_work_max.max(512);
         }
+        let duration_ms = last_ms.map_or(3_000, |ms| ms + 1_500);
+        clients
+            .iter_mut()
+            .for_each(|client| client.spread_over(duration_ms));
         Self {
             seed,
             clients,
-            duration_ms: last_ms.map_or(3_000, |ms| ms + 1_500),
+            duration_ms,
             setup,
             faults,
             bug: None,
@@ -215,6 +244,7 @@ impl Plan {
             setup: Setup {
                 cores: vec![2; 3],
                 is_cluster: true,
+                voter: None,
                 replicas: 1,
                 layout: Layout::Spread,
                 changes_layout: false,
@@ -245,6 +275,7 @@ impl Setup {
             cores: (0..nodes_count).map(|_| rng.u16(1..=cores_max)).collect(),
             is_cluster,
             has_name: rng.bool(),
+            voter: (nodes_count > 2 && kind > 4 && rng.u8(..6) == 0).then_some(2),
             layout: if is_cluster && kind != 3 && rng.u8(..3) == 0 {
                 Layout::Whole
             } else {
@@ -315,6 +346,7 @@ fn choose_clients(setup: &Setup, faults: &[Fault], rng: &mut Rng) -> Vec<Client>
         let count = pick(rng, &[0, 0, 0, 1, 1, 2]);
         workloads.extend(std::iter::repeat_n(workload, count));
     }
+    workloads.extend([Workload::Invalidator; INVALIDATORS_COUNT]);
     workloads.extend((rng.u8(..3) == 0).then_some(Workload::LongScripts));
     // It takes many writers to hit the moment between two faults.
     if matches!(faults, [one, next, ..] if (1..=200).contains(&(next.at_ms - one.at_ms))) {
@@ -333,8 +365,11 @@ fn choose_clients(setup: &Setup, faults: &[Fault], rng: &mut Rng) -> Vec<Client>
     workloads.extend(
         (rng.u8(..10) == 0 || setup.restores_protected_keys()).then_some(Workload::SlidingTtl),
     );
-    if setup.is_cluster && setup.is_one_server() && !setup.is_memory_full {
-        workloads.extend([Workload::Transfers; 3]);
+    if setup.is_cluster {
+        workloads.extend(std::iter::repeat_n(
+            Workload::Transfers,
+            if setup.is_one_server() { 3 } else { 1 },
+        ));
     }
     workloads.extend(setup.has_key_events.then_some(Workload::KeyEvents));
     workloads.extend(setup.is_memory_full.then_some(Workload::Filler));

@@ -13,6 +13,9 @@ impl World<'_> {
         scene.kernel.lock().after(INSPECT_US, Due::Inspect);
         for (machine, process) in self.processes[..REFERENCE].iter_mut().enumerate() {
             let Some(process) = process else { continue };
+            if !scene.checkers().timeline.is_calm() {
+                scene.checkers().losses.look_at(machine, process, now);
+            }
             let stats = process.node.stats();
             scene.checkers().losses.is_reported |= stats.cluster.lost_ranges > 0;
             scene.judge("memory", |checkers, _| {

@@ -251,7 +251,10 @@ impl World<'_> {
             tracing::error_span!("node", machine).entered(),
             kernel.now(),
         );
-        let why = process.resume(kernel, core);
+        let (was_loading, why) = (process.node.is_loading(), process.resume(kernel, core));
+        if was_loading {
+            self.scene.checkers().losses.look_at(machine, process, now);
+        }
         match why {
             Some(Break::Work(us) | Break::Idle(us)) => kernel.lock().after(us, Due::Turn(core)),
             Some(Break::Sleep) => kernel.lock().sleep(core),
@@ -268,13 +271,13 @@ impl World<'_> {
             flash::demote_some(process, kernel);
         }
         for item in probe::take_evicted() {
-            if self.scene.setup.tenant_policy.is_some() {
+            if self.scene.setup.tenant_policy.is_some() && item.loss != probe::Loss::Invalidated {
                 self.scene.judge("shares", |_, _| {
                     crate::checkers::shares::check_eviction(&item.key)
                 });
             }
             self.scene.judge("memory", |checkers, _| {
-                checkers.timeline.note_eviction(item, now)
+                checkers.timeline.note_eviction(machine, item, now)
             });
         }
         if process.node.is_stopping() {
@@ -341,13 +344,23 @@ impl World<'_> {
     }
 
     fn drain(&mut self, machine: usize) {
-        let others_count = self.members().iter().filter(|one| !one.is_draining).count();
+        let stays = |&other: &usize| {
+            self.plan.setup.voter != Some(other)
+                && self.processes[other]
+                    .as_ref()
+                    .is_some_and(|one| !one.is_draining)
+        };
+        let others_count = (0..REFERENCE).filter(stays).count();
         // The last member takes all keys with it, even if another node is about to join.
         let is_last = |process: &Process| {
-            process
-                .node
-                .cluster()
-                .is_some_and(|view| view.topology().members().len() == 1)
+            process.node.cluster().is_some_and(|view| {
+                view.topology()
+                    .members()
+                    .iter()
+                    .filter(|one| !one.is_vote_only())
+                    .count()
+                    == 1
+            })
         };
         if let Some(process) = self.processes[machine]
             .as_mut()
@@ -371,6 +384,7 @@ impl World<'_> {
             self.scene.checkers().losses.is_reported |=
                 process.node.stats().cluster.lost_ranges > 0;
             drop(process);
+            self.scene.checkers().losses.seen.clear();
             self.scene.checkers().timeline.stopped_at[machine] = Some(kernel.now());
         }
     }

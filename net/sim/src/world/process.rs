@@ -304,7 +304,7 @@ pub(super) fn snapshot_config(setup: &Setup, every_ms: u64) -> SnapshotConfig {
     SnapshotConfig {
         directory: "snapshots".into(),
         every: (every_ms > 0).then(|| Duration::from_millis(every_ms)),
-        loads_protected_keys: setup.restores_protected_keys(),
+        has_default_age: setup.restores_protected_keys(),
         age_max: if setup.loads_after_crash {
             Duration::MAX
         } else {
@@ -340,6 +340,7 @@ fn cluster_config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Cluste
         minority: setup.minority,
         rebuild_delay: Duration::from_secs(2),
         repeats_writes: false,
+        is_vote_only: setup.voter == Some(launch.machine),
         drain_timeout: Duration::from_millis(DRAIN_MS_MAX),
         hang_timeout: Duration::from_secs(60),
         replica_lag_ms_max: REPLICA_LAG_MS_MAX,

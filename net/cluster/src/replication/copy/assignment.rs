@@ -105,8 +105,9 @@ impl RangeCopy {
         };
         self.state = State::Idle;
         self.completeness = Completeness::Complete;
-        self.freshness = Freshness::Current;
+        (self.freshness, self.is_restored) = (Freshness::Current, false);
         (self.seq, self.head, self.rewound_to) = (start, start, None);
+        self.swept_at = self.swept_at.min(start);
     }
 
     /// Makes a primary begin anew with the next topology, like an incomplete copy that is promoted.
@@ -137,6 +138,9 @@ impl RangeCopy {
     /// The topology gives this copy no role. False if its content should be dropped.
     pub(in crate::replication) fn unassign(&mut self, is_member: bool) -> bool {
         self.stop_following();
+        if !is_member && self.is_late() {
+            self.state = State::Idle;
+        }
         let was_assigned = self.assignment != Assignment::None;
         let is_whole = self.is_complete() && self.is_of_decided();
         let is_left_out = is_member && self.branch.is_some() && was_assigned && is_whole;
@@ -145,7 +149,7 @@ impl RangeCopy {
         } else {
             Assignment::None
         };
-        is_left_out || !is_member || !self.has_content()
+        is_left_out || !is_member || !self.has_content() || self.is_late()
     }
 
     /// Forgets what it has agreed on with its primary, but keeps its content.

@@ -4,6 +4,7 @@ use std::mem;
 
 use super::{Completeness, Freshness, RangeCopy, State};
 use crate::Seq;
+use crate::replication::merge::Gaps;
 use crate::replication::{Fork, History, LogOffset, StartFrom};
 
 /// Primaries number their full syncs from 1.
@@ -25,7 +26,7 @@ impl RangeCopy {
         }
         let history = self.history_of(forks);
         match &mut self.state {
-            State::Emptying { .. } => {}
+            State::Emptying { .. } | State::Outdated => {}
             State::Empty { has_answer } => *has_answer = true,
             // An offer is repeated when the answer takes long.
             State::Rewinding { offered, .. } if **offered == history => {}
@@ -36,7 +37,17 @@ impl RangeCopy {
                 ..
             } if **offered == history => *has_answer = true,
             _ => match self.choose_start(seq, history) {
-                Some(state) => self.state = state,
+                Some(state) => {
+                    self.state = state;
+                    let is_shared =
+                        |fork: &&Fork| self.history.end_of(fork.primary_term, self.seq).is_some();
+                    self.gaps.truncate(
+                        forks
+                            .iter()
+                            .rfind(is_shared)
+                            .map_or(self.term, Fork::first_term),
+                    );
+                }
                 None => return false,
             },
         }
@@ -44,7 +55,7 @@ impl RangeCopy {
     }
 
     /// The primary's history. It may not know yet that its branch was adopted.
-    fn history_of(&self, forks: &[Fork]) -> History {
+    pub(super) fn history_of(&self, forks: &[Fork]) -> History {
         let mut history = History::new(forks);
         if let Some(source) = self.source().filter(|_| self.branch.is_none()) {
             history.note_decided(source.core.node, self.term);
@@ -53,7 +64,7 @@ impl RangeCopy {
     }
 
     /// From where a copy that holds something continues; `None` if it has to start empty.
-    fn choose_start(&self, seq: Seq, offered: History) -> Option<State> {
+    pub(super) fn choose_start(&self, seq: Seq, offered: History) -> Option<State> {
         let (certain, certain_seq) = self.certain();
         let primary_term_of = |history: &History| history.last().map(|fork| fork.primary_term);
         let is_same_primary_term = primary_term_of(&certain) == primary_term_of(&offered);
@@ -220,7 +231,8 @@ impl RangeCopy {
     pub(in crate::replication) fn end_session(&mut self) {
         match &mut self.state {
             State::Emptying { .. } => {}
-            State::Empty { has_answer } => *has_answer = false,
+            State::Empty { has_answer } => (*has_answer, self.gaps) = (false, Gaps::default()),
+            State::Late { offer } => *offer = None,
             state => *state = State::Idle,
         }
     }

@@ -92,7 +92,10 @@ fn what_started_anew_in_a_branch_is_the_last_heir_there() {
     (copy.term, copy.branch) = (Epoch(5), Some(Epoch(5)));
     copy.become_primary(primary_term(5, 2), LogOffset(0));
     (copy.seq, copy.head) = (Seq(99), Seq(99));
-    let position = |copy: &RangeCopy| copy.position_as_candidate().map(|one| (one.term, one.seq));
+    let position = |copy: &RangeCopy| {
+        copy.position_as_candidate(Epoch(0), false)
+            .map(|one| (one.term, one.seq))
+    };
     assert_eq!(position(&copy), Some((Epoch(0), Seq(99))));
     assert_eq!(copy.position().map(|one| one.term), Some(Epoch(5)));
     let mut whole = replica(3);

@@ -38,6 +38,7 @@ impl FollowerSender {
         flow.has_news |= flow.has_unread_log
             || has_requests
             || self.needs_attention
+            || self.gap_news.is_some()
             || self.has_reached
             || !self.transfers.is_empty();
         flow.is_congested |= self.is_window_full(limits);

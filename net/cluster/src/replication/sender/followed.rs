@@ -2,6 +2,7 @@
 
 use super::full_sync::FullSync;
 use crate::replication::LogOffset;
+use crate::replication::merge::GapCursor;
 use crate::{Epoch, Range, Seq, Term, Time};
 
 /// One range that the follower's core follows.
@@ -37,6 +38,9 @@ pub(in crate::replication) struct Followed {
     pub(super) has_missed: bool,
     pub(super) repeats_reached: bool,
     pub(super) sync: Option<Box<FullSync>>,
+    /// A write that was sent, and when that was noted. It is replaced once a complete copy has it.
+    pub(super) sample: Option<(Seq, Time)>,
+    pub(super) gaps_cursor: GapCursor,
 }
 
 /// The state of a followed range.
@@ -78,6 +82,8 @@ impl Followed {
             has_missed: false,
             repeats_reached: false,
             sync: None,
+            sample: None,
+            gaps_cursor: GapCursor::default(),
         }
     }
 
@@ -90,6 +96,21 @@ impl Followed {
     /// Whether it has acknowledged a complete copy up to `seq` in this epoch or a later one.
     pub(in crate::replication) fn has(&self, seq: Seq, epoch: Epoch) -> bool {
         self.is_complete && self.said >= epoch && self.acked >= seq
+    }
+
+    /// The last write that it is sure to have if its copy is complete, and a place in the log before all later ones.
+    /// `None` if its copy can't be complete.
+    pub(in crate::replication) fn last_saved(&self, is_replica: bool) -> Option<(Seq, LogOffset)> {
+        let may_be_complete =
+            self.is_complete || self.is_served() || is_replica && self.stage != Stage::Waiting;
+        may_be_complete.then_some((self.acked.max(self.from), self.unacked_at))
+    }
+
+    /// Since when it has lacked some write. A follower without room acknowledges batches, so only this shows its lag.
+    pub(in crate::replication) fn lacking_since(&self) -> Option<Time> {
+        self.sample
+            .filter(|&(seq, _)| !self.is_complete || self.acked < seq)
+            .map(|(_, at)| at)
     }
 
     pub(super) fn is_served(&self) -> bool {

@@ -18,6 +18,7 @@ mod batch;
 mod changes;
 mod followed;
 mod full_sync;
+mod gaps;
 mod item;
 mod long;
 mod poll;
@@ -72,6 +73,10 @@ pub(super) struct FollowerSender {
     /// Keys whose values the follower is missing.
     missing: VecDeque<(Range, Term, Box<[u8]>)>,
     last_writes_sent: Time,
+    /// The ranges whose gaps may have parts that are not sent.
+    gap_news: Option<RangeSet>,
+    /// The records of flushes and patterns that the follower is to apply itself, until they are sent.
+    invalidations: Vec<(Range, Box<[u8]>)>,
     /// The number of the last receipt that was sent.
     last_receipt: u64,
     /// The place up to which read keys were reported, and when that last happened.
@@ -150,6 +155,8 @@ impl FollowerSender {
             fetches: VecDeque::new(),
             missing: VecDeque::new(),
             last_writes_sent: Time(0),
+            gap_news: None,
+            invalidations: Vec::new(),
             last_receipt: 0,
             touches_cursor: LogOffset(0),
             touches_sent: Time(0),
@@ -282,6 +289,13 @@ impl FollowerSender {
         if now.ms_since(self.offers_checked) >= OFFERS_CHECKED_MS {
             self.offers_checked = now;
             self.repeat_offers(now);
+            for followed in self
+                .followed
+                .iter_mut()
+                .filter(|one| one.lacking_since().is_none())
+            {
+                followed.sample = Some((followed.sent, now));
+            }
         }
         let quiet_ms = now.ms_since(self.progress);
         match self.in_flight.is_empty() {

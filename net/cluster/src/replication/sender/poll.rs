@@ -1,4 +1,4 @@
-//! Makes a batch. Offers come first, then receipts, what the follower asked for, the log, the full sync and the parts of
+//! Makes a batch. Gaps and offers come first, then receipts, what the follower asked for, the log, the full sync and the parts of
 //! long values, and last the positions reached.
 
 use super::batch::{Batch, SendContext};
@@ -30,8 +30,9 @@ impl FollowerSender {
         self.restart_behind_log(context);
         let (first_read, first_unsent) = (self.cursor, self.first_unsent(context.copies));
         self.follows_all &= !self.needs_attention && !self.wants_sync;
+        let has_sent_gaps = self.gap_news.is_none() || self.send_gaps(context, &mut batch);
         self.send_pending(context, &mut batch);
-        let may_send_values = self.send_receipts(context, &mut batch);
+        let may_send_values = has_sent_gaps && self.send_receipts(context, &mut batch);
         if may_send_values {
             self.answer_fetches(context, &mut batch);
             self.answer_missing(context, &mut batch);

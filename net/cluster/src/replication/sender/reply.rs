@@ -4,6 +4,7 @@ use super::followed::{Pending, Stage};
 use super::{Fetch, FollowerSender};
 use crate::replication::copies::Copies;
 use crate::replication::limits::{FETCH_KEYS_MAX, MISSING_KEYS_MAX};
+use crate::replication::merge::GapCursor;
 use crate::replication::{Control, CopyPosition, Header, Log, LogOffset, StartFrom};
 use crate::{Epoch, Range, Term, Time};
 
@@ -105,10 +106,12 @@ impl FollowerSender {
     }
 
     fn start(&mut self, range: Range, term: Term, from: StartFrom, copies: &Copies, log: &Log) {
-        let resume_cursor = self.resume_cursor;
+        let (resume_cursor, node) = (self.resume_cursor, self.core().node);
+        self.note_gap_news(range);
         let Some(followed) = self.of_range(copies, range).filter(|one| one.term == term) else {
             return;
         };
+        followed.gaps_cursor = GapCursor::default();
         if from == StartFrom::Nothing {
             if matches!(followed.stage, Stage::Refused | Stage::Waiting) {
                 return;
@@ -137,7 +140,9 @@ impl FollowerSender {
             StartFrom::Seq(seq) => (Stage::Following, seq),
             StartFrom::Nothing => unreachable!("it was dealt with"),
         };
-        if seq > copy.seq || copy.floor > seq {
+        // A replica keeps its copy even so, since a failover would need it.
+        let has_missed_pattern = seq < copy.swept_at && !copy.replicas.contains(&node);
+        if seq > copy.seq || copy.floor > seq || has_missed_pattern {
             return self.resync(range, copies);
         }
         let is_new = seq == copy.seq;

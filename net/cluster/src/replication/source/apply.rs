@@ -20,6 +20,9 @@ pub(in crate::replication) struct ApplyContext<'a> {
     pub(in crate::replication) now: Time,
     /// Whether primaries understand requests for missing values.
     pub(in crate::replication) may_ask: bool,
+    pub(in crate::replication) can_merge: bool,
+    /// Set if the entry is a part of gaps, or has made its copy late. The caller deals with these.
+    pub(in crate::replication) concerns_merge: bool,
 }
 
 impl ApplyContext<'_> {
@@ -85,9 +88,16 @@ impl Source {
         copy.announced = copy.announced.max(entry.seq);
         let is_kept = match entry.kind {
             EntryKind::Offer { history } => {
+                let was_late = copy.is_late();
+                if context.can_merge && copy.postpone_offer(entry.seq, history) {
+                    return context.concerns_merge = !was_late;
+                }
                 let is_kept = copy.handle_offer(entry.seq, history);
-                self.needs_pass |= copy.waits_for_pass();
+                self.note_offered(copy);
                 is_kept
+            }
+            EntryKind::Gap { .. } | EntryKind::Invalidate { .. } => {
+                return context.concerns_merge = !copy.is_late();
             }
             EntryKind::Follow => {
                 copy.handle_follow();
@@ -95,7 +105,7 @@ impl Source {
             }
             EntryKind::Resync => {
                 self.abort_stage_of(entry.range, context.store);
-                false
+                copy.is_late()
             }
             EntryKind::SyncBegin { sync, history } => {
                 self.unended_syncs.remove(entry.range);
@@ -144,7 +154,7 @@ impl Source {
             }
         };
         if !is_kept {
-            context.copies.begin_emptying(entry.range);
+            context.copies.give_up(entry.range);
         }
         self.queue_answer(entry.range);
     }

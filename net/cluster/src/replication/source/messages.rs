@@ -4,7 +4,7 @@ use arrayvec::ArrayVec;
 
 use super::Source;
 use crate::replication::copies::Copies;
-use crate::replication::copy::Answer;
+use crate::replication::copy::{Answer, RangeCopy};
 use crate::replication::key_set::KeySet;
 use crate::replication::limits::ACK_POSITIONS_MAX;
 use crate::replication::{Control, ControlSink, CopyPosition, Log};
@@ -37,7 +37,13 @@ impl Source {
         self.answers.insert(range);
     }
 
-    /// The same for all of these copies that follow this primary's core.
+    /// A copy has handled an offer.
+    pub(in crate::replication) fn note_offered(&mut self, copy: &RangeCopy) {
+        self.needs_pass |= copy.waits_for_pass();
+        self.queue_answer(copy.range);
+    }
+
+    /// Queues the answers of all of these copies that follow this primary's core.
     pub(in crate::replication) fn queue_answers(&mut self, ranges: &RangeSet) {
         self.answers.insert_all(ranges);
     }

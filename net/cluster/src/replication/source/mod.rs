@@ -21,7 +21,7 @@ use crate::{Range, RangeSet, Term, Time};
 pub(super) use apply::ApplyContext;
 use missing::MissingKeys;
 use rewind::Pass;
-use stages::Stages;
+pub(super) use stages::Stages;
 
 /// What to do with a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

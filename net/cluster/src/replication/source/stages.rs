@@ -5,7 +5,7 @@ use crate::{Range, Time};
 
 /// The values under way from one primary's core, by lane.
 #[derive(Default)]
-pub(super) struct Stages([Option<Staged>; Lane::COUNT]);
+pub(in crate::replication) struct Stages([Option<Staged>; Lane::COUNT]);
 
 struct Staged {
     range: Range,
@@ -19,10 +19,10 @@ struct Staged {
 }
 
 /// An entry continues a value that has not begun, so something was lost.
-pub(super) struct NotBegun;
+pub(in crate::replication) struct NotBegun;
 
 impl Stages {
-    pub(super) fn begin(
+    pub(in crate::replication) fn begin(
         &mut self,
         lane: Lane,
         range: Range,
@@ -42,7 +42,7 @@ impl Stages {
         });
     }
 
-    pub(super) fn push(
+    pub(in crate::replication) fn push(
         &mut self,
         lane: Lane,
         bytes: &[u8],
@@ -59,7 +59,7 @@ impl Stages {
         Ok(())
     }
 
-    pub(super) fn edit(
+    pub(in crate::replication) fn edit(
         &mut self,
         lane: Lane,
         changes: &[u8],
@@ -77,7 +77,7 @@ impl Stages {
 
     /// Stores a lane's value, or deletes its key if that is not possible. Returns the key, and whether it is lost
     /// although it may not be evicted.
-    pub(super) fn end(
+    pub(in crate::replication) fn end(
         &mut self,
         lane: Lane,
         range: Range,
@@ -110,12 +110,16 @@ impl Stages {
         Ok((staged.key, is_lost))
     }
 
-    pub(super) fn abort(&mut self, lane: Lane, store: &mut dyn Store) {
+    pub(in crate::replication) fn abort(&mut self, lane: Lane, store: &mut dyn Store) {
         free(self.0[lane.index()].take(), store);
     }
 
     /// Frees the values of the ranges that `is_over` selects.
-    pub(super) fn abort_all(&mut self, is_over: impl Fn(Range) -> bool, store: &mut dyn Store) {
+    pub(in crate::replication) fn abort_all(
+        &mut self,
+        is_over: impl Fn(Range) -> bool,
+        store: &mut dyn Store,
+    ) {
         for stage in &mut self.0 {
             free(stage.take_if(|staged| is_over(staged.range)), store);
         }

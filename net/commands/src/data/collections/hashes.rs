@@ -128,6 +128,7 @@ fn set_fields(call: &mut Call<'_>) -> Parsed<usize> {
 
 fn set_new(call: &mut Call<'_>) -> Replied {
     let (name, value) = (call.args[2], call.args[3]);
+    call.keys.entry(call.args[1]).expect_addition();
     let is_added = edit_field(call, KeyEvent::HSet, |edit| {
         Ok(edit.view().get(name).is_none() && edit.put(name, value)? == Put::Added)
     })?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use fulmar_cluster::{Incarnation, Member, NodeId};
+use fulmar_cluster::{Incarnation, Member, NodeId, Topology};
 use fulmar_protocol::ReplySink;
 
 use super::endpoint::MemberView;
@@ -17,6 +17,20 @@ pub(crate) struct Sentinels {
     pub(crate) down: Vec<NodeId>,
     /// The master, while the link to it is broken.
     pub(crate) disconnected: Option<NodeId>,
+    /// The master by the last decided topology, if only a quorum may name another.
+    pub(crate) decided_master: Option<NodeId>,
+}
+
+impl Sentinels {
+    /// Clients such as Jedis follow any one Sentinel, so a minority must not announce a master. Two members have no majority.
+    pub(crate) fn note_topology(&mut self, topology: &Topology) {
+        if topology.branch().is_none() {
+            let master = topology
+                .sole_primary()
+                .unwrap_or_else(|| topology.members()[0].id);
+            self.decided_master = (topology.members().len() > 2).then_some(master);
+        }
+    }
 }
 
 pub(crate) fn quorum_of(live: &[Instance]) -> usize {
@@ -35,21 +49,27 @@ pub(crate) struct Instance {
     pub(crate) is_own: bool,
     /// Its replica port has all keys. That port has no TLS.
     pub(crate) is_replica: bool,
-    /// Only a sole primary is named while it does not answer.
+    /// Only the master is named while it does not answer.
     pub(crate) is_down: bool,
 }
 
 impl Instance {
     /// The live members, the master first: the sole primary, or else the most senior.
-    pub(crate) fn all_in(view: &ClusterView, down: &[NodeId], is_encrypted: bool) -> Vec<Self> {
-        let (topology, primary) = (view.topology(), view.topology().sole_primary());
+    pub(crate) fn all_in(
+        view: &ClusterView,
+        sentinels: &Sentinels,
+        is_encrypted: bool,
+    ) -> Vec<Self> {
+        let topology = view.topology();
+        let primary = sentinels.decided_master.or_else(|| topology.sole_primary());
         let replicas = Vec::from_iter(
             topology
                 .whole_replicas()
-                .filter(|_| primary.is_some() && !is_encrypted),
+                .filter(|_| topology.is_whole() && !is_encrypted),
         );
-        let is_down =
-            |member: &Member, one: &MemberView| !one.is_heard() || down.contains(&member.id);
+        let is_down = |member: &Member, one: &MemberView| {
+            !one.is_heard() || sentinels.down.contains(&member.id)
+        };
         let mut members = Vec::from_iter(topology.members().iter().zip(view.members()));
         members.retain(|(member, one)| {
             !one.host().is_empty() && (primary == Some(member.id) || !is_down(member, one))

@@ -3,6 +3,7 @@
 use fulmar_cluster::coordinator::Counters;
 use fulmar_cluster::message::Moves;
 use fulmar_cluster::placement::Shortage;
+use fulmar_cluster::replication::Counts;
 use fulmar_cluster::{Copies, NodeId, Range};
 use serde::Serialize;
 
@@ -26,6 +27,10 @@ pub(crate) struct Progress {
     pub waiting_for: Option<String>,
     /// Writes that its copies knew they lacked when they were promoted.
     pub writes_behind: u64,
+    /// Writes that it had confirmed, and that were discarded.
+    pub writes_given_up: u64,
+    /// The events of its replication.
+    pub counts: Counts,
     /// How often it took over from a sole primary while it was catching up.
     pub inexact_failovers: u64,
     /// How far each follower of this node is behind.
@@ -75,6 +80,11 @@ struct Status<'v> {
     shortage: ShortageStatus,
     lost_ranges: u64,
     writes_behind: u64,
+    writes_given_up: u64,
+    rolled_back_ranges: u64,
+    invalidated_keys: u64,
+    merged_keys: u64,
+    unmerged_keys: u64,
     inexact_failovers: u64,
     elections: u64,
     divergences: u64,
@@ -95,6 +105,8 @@ struct MemberStatus<'v> {
     cluster_port: u16,
     zone: &'v str,
     weight: u16,
+    /// 0 if it only votes.
+    memory_mib: Option<u32>,
     cores: u16,
     primaries: usize,
     replicas: usize,
@@ -244,6 +256,11 @@ impl ClusterView {
             },
             lost_ranges: counters.lost_ranges,
             writes_behind: progress.writes_behind,
+            writes_given_up: progress.writes_given_up,
+            rolled_back_ranges: progress.counts.rolled_back_ranges,
+            invalidated_keys: progress.counts.invalidated_keys,
+            merged_keys: progress.counts.merged_keys,
+            unmerged_keys: progress.counts.unmerged_keys,
             inexact_failovers: progress.inexact_failovers,
             elections: counters.elections,
             divergences: counters.divergences,
@@ -282,6 +299,7 @@ impl ClusterView {
             cluster_port: ports.cluster,
             zone: member.zone.as_str(),
             weight: member.weight,
+            memory_mib: member.memory_mib,
             cores: member.cores,
             primaries: count(&|copies| copies.primary == member.id),
             replicas: count(&|copies| copies.replicas.contains(&member.id)),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fulmar_cluster::{RangeSet, ShardIndex};
+use fulmar_cluster::{Range, RangeSet, ShardIndex};
 use fulmar_engine::Time;
 use fulmar_shard::snapshot::{Blocks, Damage, Pass, Placed};
 use fulmar_shard::{Account, Charge, ShardMask, Writes};
@@ -14,7 +14,9 @@ use fulmar_shard::{Account, Charge, ShardMask, Writes};
 use super::work::{Pace, take_all};
 use crate::dispatch::Dispatcher;
 use crate::locks::lock;
+use crate::process::Process;
 use crate::shards::token::Tokens;
+use crate::snapshots::Restored;
 use crate::snapshots::found::{KEPT, report_refusal};
 use crate::snapshots::load::Load;
 
@@ -110,10 +112,7 @@ impl Reader {
         let records =
             load.contents.summary.streams[stream].place(&self.block, dispatcher.placement());
         let mut records = records.ok_or_else(|| Damage::At(blocks.offset()))?;
-        if process.snapshots.skips_evictable {
-            let shares = process.budget.shares();
-            records.retain(|record| !record.is_evictable(&shares, process.config.eviction));
-        }
+        leave_out_unusable(&mut records, load, process);
         let shards =
             (self.unapplied).get_or_insert_with(|| records.iter().map(|one| one.shard).collect());
         if self.waits_count < WAITS_MAX
@@ -193,12 +192,14 @@ impl Reader {
             return;
         };
         let damage = lock(&self.load.damage).take();
+        let incomplete = lock(&self.load.incomplete).clone();
         let whole = damage.is_none().then_some(summary);
         let (mut items, mut dropped, mut ranges) = (0, 0, RangeSet::EMPTY);
         for index in (0..process.config.shards).map(ShardIndex) {
             let loaded = tokens.shard(index).end_loading(whole, dispatcher.now());
             (items, dropped) = (items + loaded.items_count, dropped + loaded.dropped_count);
             ranges.insert_all(&loaded.ranges);
+            tokens.shard(index).mark_incomplete(&incomplete);
             if tokens.shard(index).cache().may_have_large_tree() {
                 process.note_large_collections();
             }
@@ -236,13 +237,34 @@ impl Reader {
         }
         let mut state = lock(&snapshots.state);
         (state.load, state.ended_at) = (None, dispatcher.now().time);
-        let is_whole = damage.is_none() && dropped == 0 && !snapshots.skips_evictable;
+        // The next snapshot would leave out the copies that lack their values on flash.
+        let is_partial =
+            snapshots.skips_evictable || snapshots.lacks_flash && process.cluster.is_some();
+        // The cluster may discard the writes of a branch.
+        let is_provisional = summary
+            .copies()
+            .any(|copy| copy.history.written_branch(copy.seq).is_some());
+        let is_whole = damage.is_none() && dropped == 0 && !is_partial && !is_provisional;
         state.replaceable = is_whole.then(|| self.load.contents.id());
         state.stats.loaded_items = items;
         if damage.is_none() {
             state.stats.saved_unix_ms = summary.unix_ms;
             state.stats.saved_bytes = self.load.contents.bytes_count();
-            (state.restored, state.is_unused) = (Some((ranges, summary.occasion)), true);
+            let age_ms = dispatcher
+                .now()
+                .unix_ms
+                .max(0)
+                .unsigned_abs()
+                .saturating_sub(summary.unix_ms);
+            state.saved_ranges = ranges.clone();
+            (state.restored, state.is_unused) = (
+                Some(Restored {
+                    ranges,
+                    occasion: summary.occasion,
+                    age_ms,
+                }),
+                true,
+            );
         }
         drop(state);
         if process.cluster.is_none() {
@@ -250,4 +272,20 @@ impl Reader {
         }
         snapshots.is_loading.store(false, Ordering::Relaxed);
     }
+}
+
+/// Removes the records that are too old, or whose values were on a flash file that is gone.
+fn leave_out_unusable(records: &mut Vec<Placed<'_>>, load: &Load, process: &Process) {
+    let snapshots = &process.snapshots;
+    if !snapshots.skips_evictable && !snapshots.lacks_flash {
+        return;
+    }
+    let (shares, mut incomplete) = (process.budget.shares(), lock(&load.incomplete));
+    let unusable = records.extract_if(.., |record| {
+        snapshots.skips_evictable && record.is_evictable(&shares, process.config.eviction)
+            || snapshots.lacks_flash && record.location().is_some()
+    });
+    unusable
+        .filter_map(|record| Range::from_index(record.range()))
+        .for_each(|range| incomplete.insert(range));
 }

@@ -131,6 +131,7 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
             .collect(),
         is_closed: AtomicBool::new(false),
         ending: Mutex::new(None),
+        ranges: OnceLock::new(),
         flushed_at: OnceLock::new(),
         changes_count: 0.into(),
         memory: Mutex::new(Charge::new(Account::Snapshots, &process.budget)),
@@ -144,8 +145,10 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
 fn end(state: &mut State, result: Result<Occasion, String>, dispatcher: &Dispatcher<'_>) {
     if let (Ok(_), Some(attempt)) = (&result, &state.attempt) {
         state.stats.saved_changes_count = attempt.changes_count.load(Relaxed);
+        state.saved_ranges = attempt.ranges.get().cloned().unwrap_or_default();
     }
     let id = state.attempt.take().map(|attempt| attempt.id);
+    let id = id.filter(|_| !std::mem::take(&mut state.keeps_closing));
     state.ended_at = dispatcher.now().time;
     state.ended_count += 1;
     match &result {
@@ -264,7 +267,7 @@ impl Attempt {
         let streams = indices().map(finish).collect();
         // A SAVE that comes later must see that this attempt is closed.
         let state = lock(&process.snapshots.state);
-        let summary = Summary {
+        let mut summary = Summary {
             format: self.format,
             unix_ms: now.unix_ms.max(0).cast_unsigned(),
             occasion: match state.last {
@@ -281,6 +284,9 @@ impl Attempt {
                 .map(|flash| (flash.tier.log.header.id, flash.tier.log.head())),
             streams,
         };
+        summary.set_saving_ms(now.time.0 - self.began.0);
+        self.ranges
+            .get_or_init(|| summary.copies().map(|copy| copy.range).collect());
         self.append(summary.seal(self.id));
         self.close(Ok((
             summary.occasion,

@@ -26,7 +26,7 @@ type Name = (ConnectionId, Target);
 #[derive(Debug)]
 pub(super) struct Doubts {
     open: BTreeMap<Name, Doubt>,
-    /// Answers to their inquiries, and whether each is from a branch.
+    /// Answers to their inquiries, and whether each is from the primary that the write was sent to.
     answers: Vec<(Name, Reply, bool)>,
     last_slot: u64,
     last_sequence: u32,
@@ -143,9 +143,18 @@ impl Forwards {
     }
 
     pub(crate) fn answer_inquiry(&mut self, inquiry: &Forward, reply: Reply) {
+        let has_same_primary = |doubt: &Doubt| {
+            !inquiry.was_in_branch
+                && (inquiry.node, inquiry.epoch_sent) == (doubt.write.node, doubt.write.epoch_sent)
+        };
+        let is_first_hand = self
+            .doubts
+            .open
+            .get(&inquiry.name())
+            .is_some_and(has_same_primary);
         self.doubts
             .answers
-            .push((inquiry.name(), reply, inquiry.was_in_branch));
+            .push((inquiry.name(), reply, is_first_hand));
     }
 
     pub(crate) fn has_answered_inquiries(&self) -> bool {
@@ -156,14 +165,14 @@ impl Forwards {
     #[inline]
     pub(crate) fn resolve_doubts(&mut self, now: Time) -> bool {
         let has_answers = self.has_answered_inquiries();
-        while let Some((name, reply, is_from_branch)) = self.doubts.answers.pop() {
+        while let Some((name, reply, is_first_hand)) = self.doubts.answers.pop() {
             let mut doubt = self
                 .doubts
                 .open
                 .remove(&name)
                 .expect("an inquiry is answered once");
-            // The other side of a partition may have executed it.
-            doubt.write.was_sent |= is_from_branch;
+            // A primary that was replaced may have executed it, and shown it to its readers.
+            doubt.write.was_sent |= !is_first_hand;
             self.resolve(doubt, &reply, now);
         }
         has_answers

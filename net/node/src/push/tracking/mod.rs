@@ -15,7 +15,7 @@
 mod executing;
 mod table;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -193,7 +193,7 @@ impl Tracking {
     /// Starts or stops a shard's reports of changes, as clients need them. Called at each tick of its core.
     pub(crate) fn tick(self: &Arc<Self>, shard: &mut Shard) {
         let is_wanted = self.clients_count.load(Ordering::Relaxed) > 0;
-        if is_wanted && self.listen(shard) && self.prefixes_count.load(Ordering::Relaxed) > 0 {
+        if is_wanted && self.listen(shard) && self.has_broadcasts() {
             self.has_missed.store(true, Ordering::Relaxed);
         } else if !is_wanted && shard.has_listener(Self::LISTENER) {
             shard.set_listener(Self::LISTENER, None);
@@ -307,7 +307,7 @@ impl Tracking {
 
     /// A key was changed, by this client if it uses tracking.
     fn invalidate_key(&self, key: &[u8], by: Option<u64>) {
-        if self.prefixes_count.load(Ordering::Relaxed) > 0 {
+        if self.has_broadcasts() {
             self.broadcast(key, by);
         }
         if let Some(readers) = self.table.take(self.range_of.range(key), key) {
@@ -345,6 +345,22 @@ impl Tracking {
         clients
             .values()
             .for_each(|one| one.notify_all(&self.pushes));
+    }
+
+    pub(crate) fn has_broadcasts(&self) -> bool {
+        self.prefixes_count.load(Ordering::Relaxed) > 0
+    }
+
+    /// The clients that use BCAST, and those that get their messages.
+    pub(crate) fn broadcast_clients(&self) -> BTreeSet<u64> {
+        let by_prefix = read(&self.by_prefix);
+        let with_target = |one: &Arc<Tracker>| {
+            [
+                one.client.id,
+                one.redirect.as_ref().map_or(one.client.id, |(id, _)| *id),
+            ]
+        };
+        by_prefix.values().flatten().flat_map(with_target).collect()
     }
 
     /// To be called once a tick, for what could not be done before. `is_informed`: the node is informed of

@@ -75,27 +75,47 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         (
             "full_syncs",
             "Ranges sent to a follower in a full sync",
-            replication.full_syncs,
+            replication.counts.full_syncs,
         ),
         (
             "divergent_keys",
             "Keys written on this node and then overwritten by another primary's values",
-            replication.divergent_keys,
+            replication.counts.divergent_keys,
         ),
         (
             "refused_batches",
             "Replication batches from other nodes refused because the topology forbids them",
-            replication.refused_batches,
+            replication.counts.refused_batches,
         ),
         (
             "writes_behind",
             "Writes that copies on this node knew they lacked when a failover promoted them",
-            replication.writes_behind,
+            replication.counts.writes_behind,
         ),
         (
             "writes_given_up",
-            "Confirmed writes that the next primaries had not acknowledged when this node was deposed",
+            "Confirmed writes that the next primaries had not acknowledged when this node was deposed, or its partition healed",
             counts.writes_given_up,
+        ),
+        (
+            "rolled_back_ranges",
+            "Ranges that went on here from an older or incomplete copy, such as a snapshot from before a crash",
+            replication.counts.rolled_back_ranges,
+        ),
+        (
+            "invalidated_keys",
+            "Cached values dropped here because a discarded write had deleted or replaced them",
+            replication.counts.invalidated_keys,
+        ),
+        (
+            "merged_keys",
+            "Keys that returning nodes have brought back to ranges that had gone on without them",
+            replication.counts.merged_keys,
+        ),
+        (
+            "unmerged_keys",
+            "Keys that this node could not bring back, since they were too old or had been written since",
+            replication.counts.unmerged_keys,
         ),
     ] {
         let counter = Counter::<u64, AtomicU64>::default();
@@ -154,7 +174,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         (
             "ready",
             "1 if this node is a member and its copies are complete",
-            u64::from(status.is_ready),
+            u64::from(status.is_ready && process.merges_count() == 0),
         ),
     ] {
         let gauge = Gauge::<u64, AtomicU64>::default();

@@ -3,9 +3,8 @@
 //! A cursor means something only to one primary, and a failover may bring deleted keys back. So a range begins again
 //! whenever its term has changed, and the reply waits until the replicas have all deletions.
 
-use std::sync::LazyLock;
-
-use fulmar_cluster::{Epoch, RANGES_COUNT, Range, Time};
+use fulmar_cluster::topology::Branch;
+use fulmar_cluster::{Epoch, FormatLevel, Range, Time};
 use fulmar_commands::table::CommandId;
 use fulmar_commands::{STEP_KEYS, integer, is};
 use fulmar_protocol::CommandError;
@@ -28,27 +27,12 @@ const PATIENCE_MS: u64 = 30_000;
 /// The pause after a step has failed, and the time between two looks at the topology while it waits for replicas.
 const RETRY_MS: u64 = 100;
 
-/// A key of each range, by which a step finds its way.
-static KEYS: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let (mut keys, mut missing_count) = (vec![String::new(); RANGES_COUNT.into()], RANGES_COUNT);
-    for key in (0_u32..).map(|number| number.to_string()) {
-        let place = &mut keys[usize::from(Range::of(key.as_bytes()).index())];
-        if place.is_empty() {
-            (*place, missing_count) = (key, missing_count - 1);
-        }
-        if missing_count == 0 {
-            break;
-        }
-    }
-    keys
-});
-
 pub(crate) struct Deletion {
     pattern: Vec<u8>,
     is_dry: bool,
     ranges: Vec<Progress>,
-    /// The epoch by which the lanes were made.
-    epoch: Option<Epoch>,
+    /// The topology by which the lanes were made.
+    epoch: Option<(Epoch, Option<Branch>)>,
     lanes: Vec<Lane>,
     acknowledged: Option<Acknowledged>,
     failure: Option<CommandError>,
@@ -206,10 +190,15 @@ impl Deletion {
                 .map(|_| nodes.view().cloned())?,
             None => None,
         };
-        // What a minority deletes comes back.
-        if view
-            .as_ref()
-            .is_some_and(|view| view.cluster.status().is_provisional)
+        // What a minority deletes comes back, unless its branch is merged.
+        let is_in_branch = view.as_ref().is_some_and(|view| {
+            view.topology().branch().is_some()
+                && view.topology().format_level() >= FormatLevel::MERGES
+        });
+        if !is_in_branch
+            && view
+                .as_ref()
+                .is_some_and(|view| view.cluster.status().is_provisional)
         {
             return Err(Event::Cluster.into());
         }
@@ -217,7 +206,7 @@ impl Deletion {
         self.lanes.retain(|lane| !lane.places.is_empty());
         if self.lanes.is_empty() {
             return view
-                .filter(|_| !self.is_dry)
+                .filter(|_| !self.is_dry && !is_in_branch)
                 .map_or(Ok(()), |view| self.await_replicas(&view, context));
         }
         let (now, mut event) = (context.now(), Event::Reply);
@@ -253,10 +242,7 @@ impl Deletion {
             one.cursor.unwrap_or(0).to_string(),
             STEP_KEYS[usize::from(lane.owner != Owner::Own)].to_string(),
         );
-        let (key, user) = (
-            KEYS[usize::from(one.range.index())].as_bytes(),
-            client.state.user.clone(),
-        );
+        let (key, user) = (one.range.any_key().as_bytes(), client.state.user.clone());
         let mode: &[u8] = if self.is_dry { b"COUNT" } else { b"DELETE" };
         let mut args: Vec<&[u8]> = vec![
             b"CLUSTER",
@@ -325,11 +311,14 @@ impl Deletion {
     /// Divides what is left by the present topology.
     fn follow(&mut self, view: Option<&View>) {
         let epoch = view.map_or(Epoch(0), |view| view.topology().epoch());
-        if self.epoch == Some(epoch) {
+        let branch = view.and_then(|view| view.topology().branch());
+        if self.epoch == Some((epoch, branch)) {
             return;
         }
+        // Terms don't tell the primaries of branches apart.
+        let is_other_side = self.epoch.is_some_and(|(_, before)| before != branch);
         let mut old = std::mem::take(&mut self.lanes);
-        (self.epoch, self.acknowledged) = (Some(epoch), None);
+        (self.epoch, self.acknowledged) = (Some((epoch, branch)), None);
         for (place, one) in self.ranges.iter_mut().enumerate() {
             let (owner, term) = view.map_or((Owner::Own, epoch), |view| {
                 (
@@ -337,7 +326,7 @@ impl Deletion {
                     view.topology().copies(one.range).term,
                 )
             });
-            if std::mem::replace(&mut one.term, term) != term {
+            if std::mem::replace(&mut one.term, term) != term || is_other_side {
                 (one.cursor, one.count) = (Some(0), one.count * i64::from(!self.is_dry));
                 old.retain(|lane| lane.places.last() != Some(&place));
             }

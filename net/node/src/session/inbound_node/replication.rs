@@ -1,4 +1,4 @@
-//! The frames of replication: batches and cuts of primaries, and the answers of followers.
+//! The frames of replication: batches and cuts of primaries, the answers of followers, and merges.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -7,6 +7,7 @@ use fulmar_cluster::replication::{
     Control, ControlSink, Header, Replication, Verdict, decode_control,
 };
 use fulmar_protocol::node::Goodbye;
+use fulmar_shard::Access;
 
 use super::{InboundNodeSession, Phase};
 use crate::cuts::ArrivingCut;
@@ -145,6 +146,34 @@ impl InboundNodeSession {
             context.dispatcher.park(context.id);
             Stop::Wait
         })
+    }
+
+    /// Handles a request or a reply of a merge. The shard's own core sends what follows.
+    pub(super) fn handle_merge(
+        &self,
+        mut input: &[u8],
+        proven: &AuthenticatedNode,
+        context: &mut Context<'_, '_>,
+    ) -> Option<Stop> {
+        let (header, shard) = match self.open(&mut input, proven, context) {
+            Ok(opened) => opened,
+            Err(stop) => return stop,
+        };
+        let (core, now) = (
+            &context.dispatcher.process().cores[shard.index()],
+            context.dispatcher.now(),
+        );
+        let is_held_back = |range| core.gate.holds_back(Some(range));
+        context
+            .dispatcher
+            .align_with_cuts(Access::Write, context.tokens);
+        let is_valid =
+            context
+                .tokens
+                .shard(shard)
+                .handle_merge((&header, input), &is_held_back, now);
+        context.dispatcher.note_written(shard);
+        (!is_valid).then_some(Stop::Close)
     }
 
     /// Handles messages of a follower's core for the primary's core on this node.

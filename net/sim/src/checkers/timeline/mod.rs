@@ -47,8 +47,10 @@ pub(crate) struct Timeline {
     pub(crate) scripting: Spans,
     /// When each start of a node has reported its nth failover that may have torn transactions.
     pub(crate) inexact_at: BTreeMap<(NodeId, Incarnation, u64), u64>,
-    /// When some node last evicted each key.
-    evicted_at: BTreeMap<Vec<u8>, u64>,
+    /// When each machine last evicted each key.
+    evicted_at: BTreeMap<Vec<u8>, [Option<u64>; MACHINES_MAX]>,
+    /// When a key was last dropped for a discarded write.
+    invalidated_at: BTreeMap<Vec<u8>, u64>,
     pub(crate) tally: RefCell<Tally>,
 }
 
@@ -76,6 +78,7 @@ impl Timeline {
             full: Spans::default(),
             scripting: Spans::default(),
             evicted_at: BTreeMap::new(),
+            invalidated_at: BTreeMap::new(),
             inexact_at: BTreeMap::new(),
             tally: RefCell::default(),
         }
@@ -108,19 +111,35 @@ impl Timeline {
         }
     }
 
-    /// Only a full node, a faulty disk or a transaction that is sent from flash evicts, and only what its policy allows.
-    pub(crate) fn note_eviction(&mut self, item: Evicted, now: u64) -> Verdict {
+    /// Only a full node, a faulty disk, a failover or a transaction that is sent from flash evicts, and only what its policy allows.
+    pub(crate) fn note_eviction(&mut self, machine: usize, item: Evicted, now: u64) -> Verdict {
         let has_reason = match item.loss {
             Loss::Value => false,
             Loss::Stub => self.setup.may_lose_flash(),
             Loss::Copy => true,
+            Loss::Invalidated => self
+                .periods
+                .iter()
+                .any(|period| period.failed_over.contains(Range::of(&item.key))),
         };
         let is_allowed = (self.setup.is_memory_full || has_reason)
             && self.setup.eviction.may_lose(item.has_deadline);
         require(is_allowed, || {
             format!("{} was evicted", item.key.escape_ascii())
         })?;
-        self.evicted_at.insert(item.key, now);
+        if item.loss == Loss::Invalidated {
+            self.invalidated_at.insert(item.key, now);
+            return Ok(());
+        }
+        // A lost copy is reported by the primary, which is the one node that keeps the key.
+        let all = self
+            .evicted_at
+            .entry(item.key)
+            .or_default()
+            .iter_mut()
+            .enumerate();
+        all.filter(|&(other, _)| (other == machine) != (item.loss == Loss::Copy))
+            .for_each(|(_, at)| *at = Some(now));
         Ok(())
     }
 
@@ -228,6 +247,19 @@ impl Timeline {
         require(!is_branch || silenced != 0, || {
             "a branch was founded while all nodes could be reached".to_owned()
         })?;
+        let is_standby = |node| before.is_standby(node) && before.has_same_start(topology, node);
+        let is_adopted = self
+            .last_period()
+            .faults
+            .iter()
+            .any(|fault| matches!(fault, FaultKind::Adopt { .. }));
+        require(
+            !is_branch
+                || before.epoch() != topology.epoch()
+                || is_adopted
+                || !topology.sole_primary().is_some_and(is_standby),
+            || "a standby without the keys leads a branch".to_owned(),
+        )?;
         let has_failed = |range, primary| {
             self.machine_of(primary) & gone & silenced != 0
                 || is_branch && topology.copies(range).primary != primary

@@ -11,6 +11,14 @@ use crate::kernel::MS;
 use crate::plan::FaultKind;
 use crate::plan::REPLICA_LAG_MS_MAX;
 
+/// Whether the time of one of these machines is not before `since`.
+fn any_since(times: &[Option<u64>], machines: u16, since: u64) -> bool {
+    times
+        .iter()
+        .enumerate()
+        .any(|(machine, &at)| machines >> machine & 1 == 1 && at >= Some(since))
+}
+
 impl Timeline {
     /// Whether the layout was changed to `spread`, which ends the connections to whole replicas.
     pub(crate) fn was_spread_since(&self, since: u64) -> bool {
@@ -165,9 +173,48 @@ impl Timeline {
         self.stalled.us(case.machines, &case.span)
     }
 
+    /// Whether a node has evicted one of its keys that has been their primary.
     pub(crate) fn was_evicted(&self, case: &Case) -> bool {
+        self.was_evicted_at(case, false)
+    }
+
+    /// Whether a primary has, or `with_followers` any holder.
+    pub(crate) fn was_evicted_at(&self, case: &Case, with_followers: bool) -> bool {
+        let mut times =
+            (case.keys.iter().flatten()).filter_map(|key| self.evicted_at.get(key.as_bytes()));
+        // A late copy of any holder may have been merged.
+        times.any(|times| {
+            any_since(
+                times,
+                self.holders(case, with_followers || self.has_lost_copies(case)),
+                case.span.start,
+            )
+        })
+    }
+
+    /// Whether one of its keys was dropped for a discarded write.
+    pub(crate) fn was_invalidated(&self, case: &Case) -> bool {
         (case.keys.iter().flatten())
-            .any(|key| self.evicted_at.get(key.as_bytes()) >= Some(&case.span.start))
+            .any(|key| self.invalidated_at.get(key.as_bytes()) >= Some(&case.span.start))
+    }
+
+    /// Whether a node that was the primary of its keys then has ended since.
+    pub(crate) fn has_primary_died(&self, case: &Case) -> bool {
+        any_since(&self.stopped_at, self.holders(case, false), case.span.start)
+    }
+
+    /// Whether its keys may come from an older copy, since the newer ones have died or are still cut off.
+    pub(crate) fn may_be_rolled_back(&self, case: &Case) -> bool {
+        match self.setup.is_cluster {
+            true => self.has_lost_copies(case) && (self.has_primary_died(case) || !self.is_calm()),
+            false => self.setup.restores_protected_keys() && self.has_failed_over(case),
+        }
+    }
+
+    /// Whether a machine's node has had no copy in the layout `whole`.
+    pub(crate) fn was_standby(&self, machine: usize, since: u64) -> bool {
+        self.topologies_in(&(since..u64::MAX))
+            .any(|one| self.names[machine].is_some_and(|node| one.is_standby(node)))
     }
 
     fn failovers(&self, range: Range) -> impl Iterator<Item = &Period> {
@@ -186,11 +233,6 @@ impl Timeline {
 
     pub(crate) fn has_failed_over(&self, case: &Case) -> bool {
         self.any_failover(case, |_| true)
-    }
-
-    /// Whether its keys have failed over without its client's node.
-    pub(crate) fn was_left_out(&self, case: &Case) -> bool {
-        self.any_failover(case, |period| period.outsiders & case.machines != 0)
     }
 
     /// Whether all complete copies of one of its keys may have been lost.

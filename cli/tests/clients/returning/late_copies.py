@@ -1,0 +1,252 @@
+"""The best copy wins, whenever its node returns."""
+
+import os
+import shutil
+import subprocess
+
+from checks import check
+from cluster import Cluster, Node
+from harness import require, wait_until
+from keeping.data import fill, require_same, state
+from keeping.nodes import ONCE, senior_first, start_with_snapshots
+from redis_py import equal
+from returning.setup import LAYOUTS, by_role, saving_cluster, total, write
+
+
+def save_and_kill(*nodes):
+    for act in (lambda node: node.call("SAVE", timeout=30), Node.pause, Node.kill):
+        for node in nodes:
+            act(node)
+
+
+def go_on_without(cluster, *nodes):
+    save_and_kill(*nodes)
+    wait_until(lambda: total(cluster, "lost_ranges") > 0, 20, "the others go on", 0.1)
+    cluster.wait_ready()
+
+
+def bring_back(cluster, *nodes):
+    for node in nodes:
+        node.start()
+    cluster.wait_ready()
+
+
+def kept_file(node):
+    node.call("SAVE", timeout=30)
+    path = f"{node.flags['snapshot_dir']}/cache.snapshot.refused"
+    return path if os.path.exists(path) else None
+
+
+@check(timeout=100, **ONCE)
+def a_late_node_brings_back_what_was_not_written_since(context):
+    """Keys of each type and size. A single server gets the same writes, and shows what must be there."""
+    for layout in LAYOUTS:
+        with saving_cluster(context, 3, layout=layout, replicas=0) as cluster, context.serve() as single:
+            late, other, _ = by_role(cluster, "long")
+            referee = Node(cluster, 9, single.port)
+            for node in (late, referee):
+                with node.connect() as link:
+                    fill(link, 2_000, has_databases=layout == "whole")
+            go_on_without(cluster, late)
+            for node in (other, referee):
+                write(node, [*(("DEL", f"key:{number}") for number in range(1, 200, 2)),
+                             *(("SET", f"key:{number}", "newer") for number in range(201, 400, 2)),
+                             ("DELMATCH", "key:1???"), ("SET", "new", 1)])
+            bring_back(cluster, late)
+            require_same(state(single.port), state(other.port), layout)
+            equal((total(cluster, "unmerged_keys"), kept_file(late)), (0, None), "a false alarm")
+
+
+@check(timeout=100, **ONCE)
+def a_flush_holds_against_a_late_node(context):
+    with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction") as cluster:
+        late, other, _ = by_role(cluster)
+        write(late, [("RPUSH", "flushed", 1), ("SELECT", 1), ("RPUSH", "kept", 1)])
+        go_on_without(cluster, late)
+        write(other, [("FLUSHDB",)])
+        bring_back(cluster, late)
+        equal(list(state(other.port)), [(1, b"kept")], "the keys")
+
+
+@check(timeout=100, **ONCE)
+def a_file_with_unmerged_jobs_is_kept(context):
+    with saving_cluster(context, 3, replicas=0, eviction="noeviction") as cluster, context.serve() as spare:
+        late, other, _ = by_role(cluster, "jobs")
+        write(late, [("RPUSH", "jobs", "old")])
+        go_on_without(cluster, late)
+        write(other, [("RPUSH", "jobs", "new")])
+        bring_back(cluster, late)
+        equal(other.call("LRANGE", "jobs", 0, -1), [b"new"], "the queue")
+        wait_until(lambda: late.log_lines("keys are lost"), 10, "the loss is logged")
+        require("unmerged: 1 keys" in cluster.operator("status", node=late), "the status does not tell")
+        subprocess.run([context.server, "import", kept_file(late), "--node", f"127.0.0.1:{spare.port}"],
+                       capture_output=True, timeout=30, check=False)
+        equal(Node(cluster, 9, spare.port).call("LRANGE", "jobs", 0, -1), [b"old"], "the kept file")
+
+
+@check(timeout=100, **ONCE)
+def a_gap_outlasts_a_further_failover(context):
+    """Both copies die, and then the node that went on empty. Its replica still knows what was deleted."""
+    with saving_cluster(context, 5, layout="whole") as cluster:
+        late = by_role(cluster)[:2]
+        write(late[0], (("SET", number, "old") for number in range(300)), replicas=1)
+        go_on_without(cluster, *late)
+        primary, replica, *_ = by_role(cluster)
+        write(primary, [("DEL", *range(100))], replicas=1)
+        primary.kill()
+        wait_until(lambda: cluster.owners() == [replica], 20, "the replica takes over", 0.1)
+        bring_back(cluster, *late)
+        equal(replica.call("MGET", *range(300)), [None] * 100 + [b"old"] * 200, "the values")
+        cluster.verify()
+
+
+@check(timeout=100, **ONCE)
+def a_late_copy_brings_its_deletions_against_a_later_one(context):
+    with saving_cluster(context, 5, layout="whole", replicas=0) as cluster:
+        dead = []
+        for command in (("MSET", "deleted", 1, "first", 1), ("DEL", "deleted")):
+            dead.extend(cluster.owners())
+            write(dead[-1], [command])
+            save_and_kill(dead[-1])
+            wait_until(lambda: cluster.owners() != dead[-1:], 20, "another goes on", 0.1)
+            cluster.wait_ready()
+        for node in reversed(dead):
+            bring_back(cluster, node)
+        equal(dead[0].call("MGET", "deleted", "first"), [None, b"1"], "the values")
+
+
+@check(timeout=100, **ONCE)
+def what_cannot_be_stored_is_counted(context):
+    """A value above the new primary's limit, and a queue of a database that was swapped."""
+    with Cluster(context, 3, start=False, layout="whole", replicas=0, eviction="noeviction") as cluster:
+        late, *others = cluster.nodes
+        for node in others:
+            node.flags["max_value_size"] = "64KiB"
+        start_with_snapshots(cluster)
+        write(late, [("SET", "long", os.urandom(100_000)), ("SET", "short", 1), ("SELECT", 1), ("RPUSH", "jobs", 1)])
+        go_on_without(cluster, late)
+        write(others[0], [("SWAPDB", 1, 2)])
+        bring_back(cluster, late)
+        wait_until(lambda: total(cluster, "unmerged_keys") == 2, 10, "both are counted", 0.1)
+        require(kept_file(late) and late.call("GET", "short") == b"1", "the file or the other key is gone")
+
+
+@check(timeout=100, **ONCE)
+def the_newer_snapshot_wins_although_it_comes_last(context):
+    with saving_cluster(context, 5, layout="whole", eviction="noeviction") as cluster:
+        newer, older, other, *_ = by_role(cluster)
+        write(newer, [("MSET", "deleted", 1, "replaced", 1)], replicas=1)
+        older.call("SAVE")
+        write(newer, [("DEL", "deleted"), ("SET", "replaced", 2)])
+        older.pause()
+        go_on_without(cluster, newer)
+        older.kill()
+        for node in (older, newer):
+            bring_back(cluster, node)
+        equal(other.call("MGET", "deleted", "replaced"), [None, b"2"], "the values")
+
+
+@check(timeout=100, **ONCE)
+def what_the_last_of_two_has_saved_alone_counts(context):
+    for layout in LAYOUTS:
+        with saving_cluster(context, 2, layout=layout, eviction="noeviction") as cluster:
+            senior, junior = senior_first(cluster)
+            write(senior, (("SET", number, "old") for number in range(200)), replicas=1)
+            save_and_kill(senior)
+            wait_until(junior.provisional, 15, "the junior serves alone", 0.1)
+            write(junior, [("DEL", *range(100)), *(("SET", number, "new") for number in range(200, 300))])
+            save_and_kill(junior)
+            bring_back(cluster, senior, junior)
+            equal(senior.call("MGET", *range(300)), [None] * 100 + [b"old"] * 100 + [b"new"] * 100, layout)
+
+
+@check(timeout=100, **ONCE)
+def deletions_come_back_through_two_gaps(context):
+    with saving_cluster(context, 2, layout="whole") as cluster:
+        senior, junior = senior_first(cluster)
+        write(senior, [("MSET", "deleted", 1, "kept", 1)], replicas=1)
+        senior.call("SAVE")
+        write(senior, [("DEL", "deleted")], replicas=1)
+        senior.pause()
+        save_and_kill(junior)
+        senior.kill()
+        bring_back(cluster, senior)
+        write(senior, [("SET", "{deleted}new", 1)])
+        save_and_kill(senior)
+        bring_back(cluster, senior, junior)
+        equal(senior.call("MGET", "deleted", "kept", "{deleted}new"), [None, b"1", b"1"], "the values")
+
+
+@check(timeout=100, **ONCE)
+def saved_writes_of_a_branch_are_kept_or_counted(context):
+    with saving_cluster(context, 3) as cluster:
+        *others, last = cluster.nodes
+        save_and_kill(*others)
+        wait_until(last.provisional, 15, "it serves alone", 0.1)
+        write(last, (("SET", number, 1) for number in range(200)))
+        save_and_kill(last)
+        bring_back(cluster, *cluster.nodes)
+        equal(last.call("DBSIZE") + total(cluster, "writes_given_up"), 200, "keys, and writes that were given up")
+        require(kept_file(last), "its file is overwritten")
+
+
+@check(timeout=100, **ONCE)
+def a_copy_that_went_on_empty_replaces_no_older_queue(context):
+    with saving_cluster(context, 5, layout="whole", replicas=0, eviction="noeviction") as cluster:
+        dead = []
+        for age in ("old", "new"):
+            dead.extend(cluster.owners())
+            write(dead[-1], [("RPUSH", "jobs", age), ("MSET", age, 1, "both", age)])
+            save_and_kill(dead[-1])
+            wait_until(lambda: cluster.owners() != dead[-1:], 20, "another goes on", 0.1)
+            cluster.wait_ready()
+        for node in dead:
+            bring_back(cluster, node)
+        equal(dead[0].call("MGET", "old", "new", "both"), [b"1", b"1", b"new"], "the values")
+        equal(dead[0].call("LRANGE", "jobs", 0, -1), [b"old"], "the queue")
+        require(kept_file(dead[1]), "the new job is lost")
+
+
+@check(timeout=100, **ONCE)
+def two_of_three_nodes_reboot(context):
+    """Their snapshots count although the third has lived on."""
+    with saving_cluster(context, 3, minority="refuse", eviction="noeviction") as cluster:
+        *rebooted, third = cluster.nodes
+        write(third, (("SET", number, number) for number in range(3_000)), replicas=1)
+        save_and_kill(*rebooted)
+        bring_back(cluster, *rebooted)
+        equal((third.call("DBSIZE"), total(cluster, "lost_ranges")), (3_000, 0), "keys, and lost ranges")
+        require(total(cluster, "rolled_back_ranges") > 0, "nothing tells that later writes may be lost")
+
+
+@check(timeout=100, **ONCE)
+def snapshots_beat_a_half_filled_standby(context):
+    with saving_cluster(context, 3, layout="whole", minority="refuse", eviction="noeviction") as cluster:
+        primary, replica, standby = by_role(cluster)
+        write(primary, (("SET", number, os.urandom(3_000)) for number in range(20_000)), replicas=1)
+        replica.call("SAVE", timeout=30)
+        empty_bytes = int(standby.info("memory")["used_memory"])
+        save_and_kill(primary)
+        wait_until(lambda: int(standby.info("memory")["used_memory"]) > empty_bytes + 5e6, 20, "it is being filled")
+        replica.kill()
+        bring_back(cluster, primary, replica)
+        equal(standby.call("DBSIZE"), 20_000, "keys")
+
+
+@check(timeout=100, **ONCE)
+def replicas_stand_in_for_a_blank_ssd(context):
+    values = [os.urandom(8_000) for _ in range(5_000)]
+    with Cluster(context, 2, start=False, max_memory="32MiB", flash_size="256MiB") as cluster:
+        for node in cluster.nodes:
+            node.flags["flash_dir"] = f"{node.directory}/flash"
+        start_with_snapshots(cluster)
+        first = cluster.nodes[0]
+        for start in range(0, len(values), 50):
+            write(first, (("SET", number, values[number]) for number in range(start, start + 50)), replicas=1)
+        cluster.operator("stop")
+        equal([node.server.wait(30) for node in cluster.nodes], [0, 0], "exit codes")
+        shutil.rmtree(first.flags["flash_dir"])
+        cluster.start()
+        with first.connect() as link:
+            found = sum(link.call("GET", number) == value for number, value in enumerate(values))
+        require(found >= 0.99 * len(values), f"only {found} values are left")

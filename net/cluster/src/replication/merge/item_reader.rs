@@ -1,0 +1,150 @@
+//! Encodes the items of a late copy, a few at a time. Nobody writes to such a copy, but its items may expire or be evicted.
+
+use super::MergeStore;
+use crate::replication::limits::MERGE_STEP_BYTES;
+use crate::replication::{
+    Elements, Entry, EntryEncoder, EntryKind, EntrySink, ItemView, Lane, Piece, Wanted,
+};
+use crate::{Epoch, Range, Seq};
+
+/// One value is under way at a time.
+pub(super) const LANE: Lane = Lane::SYNC;
+
+#[derive(Default)]
+pub(super) struct ItemReader {
+    cursor: u64,
+    is_walked: bool,
+    /// The keys that are not sent yet. The last is next.
+    names: Vec<Box<[u8]>>,
+    begun: Option<BegunValue>,
+}
+
+#[derive(Default)]
+struct BegunValue {
+    /// The bytes that are sent of the string, or of the piece.
+    offset: usize,
+    piece: Option<Piece>,
+}
+
+impl ItemReader {
+    pub(super) fn is_done(&self) -> bool {
+        self.is_walked && self.names.is_empty()
+    }
+
+    /// The next entries. There are none at the end, and while a value is read from flash.
+    pub(super) fn read(&mut self, range: Range, store: &dyn MergeStore) -> Vec<u8> {
+        let mut out = Vec::new();
+        while out.len() < MERGE_STEP_BYTES && !self.is_done() {
+            let Some(name) = self.names.last() else {
+                (self.names, self.cursor) = store.names_from(range, self.cursor);
+                self.is_walked = self.cursor == 0;
+                continue;
+            };
+            if !store.want(range, name, Wanted::Now) {
+                break;
+            }
+            let (database, key) = store.resolve(range, name);
+            let key = [
+                &[
+                    store.former_number(database),
+                    store.is_value(range, name).into(),
+                ],
+                key,
+            ]
+            .concat();
+            let mut push = |kind: EntryKind<'_>| {
+                EntryEncoder(&mut out).entry(&Entry {
+                    range,
+                    term: Epoch(0),
+                    seq: Seq(0),
+                    kind,
+                });
+            };
+            let mut begun = self.begun.take();
+            store.read(range, name, &mut |item| {
+                self.begun = continue_item(&key, item, begun.take(), &mut push);
+            });
+            if self.begun.is_none() {
+                store.want(range, name, Wanted::NoMore);
+                self.names.pop();
+            }
+        }
+        out
+    }
+}
+
+/// Pushes an item's next entry. Returns `None` after its last.
+fn continue_item(
+    key: &[u8],
+    item: ItemView<'_>,
+    begun: Option<BegunValue>,
+    push: &mut dyn FnMut(EntryKind<'_>),
+) -> Option<BegunValue> {
+    let ItemView {
+        head,
+        attributes,
+        parts,
+        elements,
+        ..
+    } = item;
+    let Some(mut begun) = begun else {
+        if elements.is_some() || head.value_bytes > MERGE_STEP_BYTES {
+            push(EntryKind::ValueBegin {
+                lane: LANE,
+                key,
+                head,
+            });
+            return Some(BegunValue::default());
+        }
+        push(EntryKind::Set {
+            key,
+            value: &Vec::from_iter(parts),
+            ttl_ms: head.ttl_ms,
+            stamp: None,
+            attributes,
+        });
+        return None;
+    };
+    let rest = match elements {
+        Some(elements) => begun.rest_of_piece(elements),
+        None => rest_of_part(parts, begun.offset),
+    };
+    let Some(bytes) = rest.and_then(|rest| rest.chunks(MERGE_STEP_BYTES).next()) else {
+        push(EntryKind::ValueEnd {
+            lane: LANE,
+            head: Some(head),
+            attributes,
+        });
+        return None;
+    };
+    push(EntryKind::ValuePart { lane: LANE, bytes });
+    begun.offset += bytes.len();
+    Some(begun)
+}
+
+impl BegunValue {
+    fn rest_of_piece(&mut self, elements: &dyn Elements) -> Option<&[u8]> {
+        if self
+            .piece
+            .as_ref()
+            .is_none_or(|piece| self.offset == (*piece.bytes).as_ref().len())
+        {
+            let cursor = self.piece.take().map_or(0, |piece| piece.next);
+            (self.piece, self.offset) = (elements.piece(cursor, MERGE_STEP_BYTES), 0);
+        }
+        Some(&(*self.piece.as_ref()?.bytes).as_ref()[self.offset..])
+    }
+}
+
+fn rest_of_part<'a>(
+    parts: &mut dyn Iterator<Item = &'a [u8]>,
+    mut offset: usize,
+) -> Option<&'a [u8]> {
+    for part in parts {
+        match offset.checked_sub(part.len()) {
+            Some(rest) => offset = rest,
+            None => return Some(&part[offset..]),
+        }
+    }
+    None
+}

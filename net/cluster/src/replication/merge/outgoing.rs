@@ -1,0 +1,262 @@
+//! The side of the node that has something to merge: it sends requests, and repeats each until it is answered.
+
+use super::changed_keys::RecordCursor;
+use super::item_reader::ItemReader;
+use super::message::{Body, LateCopy, Message, Reply, Request, Step};
+use super::{GapCursor, MergeStore, SendMerge, Subject};
+use crate::message::Field;
+use crate::replication::copy::RangeCopy;
+use crate::replication::limits::{MERGE_RESEND_MS, MERGE_RESEND_MS_MAX, MERGES_AT_ONCE};
+use crate::replication::{Address, Header, Replication};
+use crate::{Range, Term, Time};
+
+pub(super) struct Outgoing {
+    to: Address,
+    term: Term,
+    session: u64,
+    number: u64,
+    stage: Stage,
+    /// Empty until the next one is made.
+    request: Vec<u8>,
+    reply: Option<Reply>,
+    sends_at: Time,
+    wait_ms: u64,
+    unmerged_count: u64,
+}
+
+/// Which request comes next.
+enum Stage {
+    Invalidate(RecordCursor),
+    Offer,
+    Gaps(GapCursor),
+    Items(Box<ItemReader>),
+    End,
+    /// None: after a pause it begins again, behind the merges that wait.
+    Paused,
+}
+
+impl RangeCopy {
+    fn has_to_merge(&self, subject: Subject) -> bool {
+        self.decided_primary.is_some()
+            && match subject {
+                Subject::Invalidations => !self.discarded.is_empty(),
+                Subject::LateCopy => self.is_late(),
+            }
+    }
+
+    fn as_late_copy(&self, overdue_ms: u64) -> LateCopy {
+        LateCopy {
+            point: self.late_point(),
+            is_complete: self.is_complete(),
+            overdue_ms: if self.is_stale() { overdue_ms } else { 0 },
+        }
+    }
+}
+
+impl Outgoing {
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.request.capacity()
+    }
+
+    fn make_request(
+        &mut self,
+        (copy, subject): (&RangeCopy, Subject),
+        overdue_ms: u64,
+        store: &dyn MergeStore,
+    ) {
+        let (request, rest) = match &mut self.stage {
+            Stage::Invalidate(cursor) => match copy.discarded[0].keys.read(cursor) {
+                [] => (Request::End, Vec::new()),
+                records => (
+                    Request::Invalidate(copy.discarded[0].last),
+                    records.to_vec(),
+                ),
+            },
+            Stage::Offer => {
+                self.stage = Stage::Gaps(GapCursor::default());
+                (Request::Offer(copy.as_late_copy(overdue_ms)), Vec::new())
+            }
+            Stage::Gaps(cursor) => {
+                let Some(part) = copy.gaps.read(cursor) else {
+                    self.stage = Stage::Items(Box::default());
+                    return self.make_request((copy, subject), overdue_ms, store);
+                };
+                (Request::Gap, part)
+            }
+            Stage::Items(reader) => match reader.read(copy.range, store) {
+                entries if !entries.is_empty() => (Request::Items, entries),
+                _ if reader.is_done() => (Request::End, Vec::new()),
+                _ => return,
+            },
+            Stage::End => (Request::End, Vec::new()),
+            Stage::Paused => return,
+        };
+        if request == Request::End {
+            self.stage = Stage::End;
+        }
+        Message {
+            range: copy.range,
+            subject,
+            term: self.term,
+            body: Body::Request(request),
+        }
+        .write(&mut self.request);
+        self.request.extend_from_slice(&rest);
+    }
+}
+
+impl Replication {
+    /// Lists what there is to merge by a new topology, invalidations first.
+    pub(in crate::replication) fn plan_merges(&mut self) {
+        let (merges, copies) = (&mut self.merges, &self.copies);
+        merges.outgoing.retain(|&(range, _), one| {
+            copies
+                .get(range)
+                .is_some_and(|copy| (copy.decided_primary, copy.term) == (Some(one.to), one.term))
+        });
+        merges.waiting.clear();
+        for subject in [Subject::Invalidations, Subject::LateCopy] {
+            let all = copies
+                .iter()
+                .filter(|copy| copy.has_to_merge(subject))
+                .map(|copy| (copy.range, subject));
+            merges
+                .waiting
+                .extend(all.filter(|name| !merges.outgoing.contains_key(name)));
+        }
+    }
+
+    /// The copy of a range has become late between two topologies.
+    #[cold]
+    #[inline(never)]
+    pub(in crate::replication) fn plan_late_copy(&mut self, range: Range) {
+        self.merges.waiting.push_back((range, Subject::LateCopy));
+    }
+
+    pub(super) fn handle_reply(&mut self, header: &Header, name: (Range, Subject), reply: Reply) {
+        if let Some(one) = self.merges.outgoing.get_mut(&name)
+            && (one.to, one.session, one.number) == (header.from, header.session, header.number)
+        {
+            one.reply = Some(reply);
+        }
+    }
+
+    pub(super) fn send_requests(
+        &mut self,
+        store: &dyn MergeStore,
+        now: Time,
+        send: &mut SendMerge<'_>,
+    ) {
+        let mut all = std::mem::take(&mut self.merges.outgoing);
+        all.retain(|&name, one| self.advance_merge(name, one, store, now, send));
+        // Those that only wait for replicas take no memory.
+        let mut busy_count = all
+            .values()
+            .filter(|one| !matches!(one.stage, Stage::End))
+            .count();
+        while busy_count < MERGES_AT_ONCE
+            && let Some(name) = self.merges.waiting.pop_front()
+        {
+            if let Some(mut one) = self.begin_merge(name, now)
+                && self.advance_merge(name, &mut one, store, now, send)
+            {
+                all.insert(name, one);
+                busy_count += 1;
+            }
+        }
+        self.merges.outgoing = all;
+    }
+
+    fn begin_merge(&mut self, (range, subject): (Range, Subject), at: Time) -> Option<Outgoing> {
+        let copy = self.copies.get(range)?;
+        self.last_session += 1;
+        Some(Outgoing {
+            to: copy.decided_primary?,
+            term: copy.term,
+            session: self.last_session,
+            number: 1,
+            stage: match subject {
+                Subject::Invalidations => Stage::Invalidate(RecordCursor::default()),
+                Subject::LateCopy => Stage::Offer,
+            },
+            request: Vec::new(),
+            reply: None,
+            sends_at: at,
+            wait_ms: MERGE_RESEND_MS,
+            unmerged_count: 0,
+        })
+    }
+
+    /// False when it is over.
+    fn advance_merge(
+        &mut self,
+        (range, subject): (Range, Subject),
+        one: &mut Outgoing,
+        store: &dyn MergeStore,
+        now: Time,
+        send: &mut SendMerge<'_>,
+    ) -> bool {
+        if !self
+            .copies
+            .get(range)
+            .is_some_and(|copy| copy.has_to_merge(subject))
+        {
+            return false;
+        }
+        if let Some(reply) = one.reply.take() {
+            one.unmerged_count += u64::from(reply.unmerged_count);
+            (one.number, one.sends_at, one.wait_ms) = (one.number + 1, now, MERGE_RESEND_MS);
+            match reply.step {
+                Step::Next => one.request = Vec::new(),
+                Step::Repeat => {}
+                Step::Restart => {
+                    (one.stage, one.request, one.sends_at) =
+                        (Stage::Paused, Vec::new(), now.plus_ms(MERGE_RESEND_MS_MAX));
+                }
+                Step::Finish => {
+                    self.counts.unmerged_keys += one.unmerged_count;
+                    self.finish_merge(range, subject);
+                    return false;
+                }
+            }
+        }
+        if matches!(one.stage, Stage::Paused) && now >= one.sends_at {
+            self.merges.waiting.push_back((range, subject));
+            return false;
+        }
+        if one.request.is_empty() {
+            let copy = self.copies.get(range).expect("it is at home here");
+            one.make_request((copy, subject), self.merges.overdue_ms, store);
+        }
+        let header = Header {
+            epoch: self.epoch,
+            from: self.own,
+            to: one.to,
+            session: one.session,
+            number: one.number,
+            group: 0,
+        };
+        if now >= one.sends_at && !one.request.is_empty() && send(&header, &one.request) {
+            (one.sends_at, one.wait_ms) = (
+                now.plus_ms(one.wait_ms),
+                MERGE_RESEND_MS_MAX.min(2 * one.wait_ms),
+            );
+        }
+        true
+    }
+
+    fn finish_merge(&mut self, range: Range, subject: Subject) {
+        let copy = self.copies.get_mut(range).expect("it is at home here");
+        if subject == Subject::Invalidations {
+            copy.discarded = copy.discarded.split_off(1);
+            return self.merges.waiting.push_front((range, subject));
+        }
+        let (is_kept, from) = (copy.end_late(), copy.source());
+        if let Some(source) = self.sources.iter_mut().find(|one| Some(one.from) == from) {
+            source.note_offered(copy);
+        }
+        if !is_kept {
+            self.copies.give_up(range);
+        }
+    }
+}

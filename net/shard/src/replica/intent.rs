@@ -1,0 +1,124 @@
+//! What a write says about the key's values in other copies, in case these have parted from this one.
+
+use fulmar_cluster::Range;
+use fulmar_cluster::replication::{KeyChange, Scope};
+use fulmar_engine::{Database, Expiry, Key, Time};
+
+use super::{Replica, range_of};
+use crate::{Cause, KeyEvent, Now, Shard};
+
+/// A TTL that follows a count or a lock within this time belongs to it.
+const FOLLOWING_MS: u64 = 100;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Intent {
+    /// It deletes, replaces or expires the value, so other cached values are wrong.
+    Invalidates,
+    /// It has found the key missing. It may have been meant to invalidate, or only to pop a job.
+    FindsNothing,
+    /// It counts, pushes, takes a lock or the like. If it is lost, the other value is as good as any.
+    Builds,
+    /// Clients see no write.
+    Annotates,
+}
+
+impl Intent {
+    #[inline(always)]
+    pub(super) fn of(cause: Cause) -> Self {
+        use KeyEvent::{
+            Append, CopyTo, Del, Expire, HDel, HExpire, HSet, MoveFrom, MoveTo, RenameFrom,
+            RenameTo, Restore, Set, SetRange,
+        };
+        match cause {
+            Cause::Command(
+                None
+                | Some(Set | Del | Expire | Append | SetRange | Restore | HSet | HDel | HExpire),
+            )
+            | Cause::Command(Some(CopyTo | MoveFrom | MoveTo | RenameFrom | RenameTo)) => {
+                Self::Invalidates
+            }
+            Cause::Annotation => Self::Annotates,
+            _ => Self::Builds,
+        }
+    }
+}
+
+/// What the events of writes don't tell.
+#[derive(Default)]
+pub(super) struct Hints {
+    /// The next write only builds, as `SET NX` does.
+    pub(super) is_next_building: bool,
+    /// The hash of the last key that was written so, and when.
+    last_built: Option<(u64, Time)>,
+}
+
+impl Replica {
+    /// Tells replication of a write if it wants to know. Returns whether the write invalidates.
+    #[inline]
+    pub(super) fn track_write(&mut self, key: &Key<'_>, mut intent: Intent, now: Now) -> bool {
+        if std::mem::take(&mut self.hints.is_next_building) {
+            intent = Intent::Builds;
+        }
+        if intent == Intent::Builds {
+            self.hints.last_built = Some((key.hash(), now.time));
+        }
+        let invalidates = matches!(intent, Intent::Invalidates | Intent::FindsNothing);
+        if self.replication.is_tracking() && intent != Intent::Annotates {
+            let change = KeyChange::new(Scope::Key, key.database().0, key.bytes());
+            let change = if intent == Intent::FindsNothing {
+                change.of_cached_values()
+            } else {
+                change
+            };
+            self.replication.track(range_of(key), change, invalidates);
+        }
+        invalidates
+    }
+
+    /// All keys of a database were deleted, or those of all.
+    pub(super) fn track_flush(&mut self, database: Option<Database>) {
+        let (scope, number) = database.map_or((Scope::All, 0), |one| (Scope::Database, one.0));
+        Range::all().for_each(|range| {
+            self.replication
+                .track(range, KeyChange::new(scope, number, &[]), true);
+        });
+    }
+}
+
+impl Shard {
+    /// The next write of the present command happens only because something is missing, so it replaces no value.
+    #[inline]
+    pub(crate) fn expect_addition(&mut self) {
+        self.replica
+            .iter_mut()
+            .for_each(|replica| replica.hints.is_next_building = true);
+    }
+
+    /// The next write only sets a deadline. That invalidates if it makes a cached value end sooner.
+    pub(crate) fn expect_expiry(&mut self, key: &Key<'_>, expiry: Expiry, now: Now) {
+        if let Some(replica) = &mut self.replica
+            && let Some(item) = self.cache.peek_any(key, now.time)
+        {
+            let ends_sooner =
+                matches!(expiry, Expiry::At(new) if item.deadline().is_none_or(|old| new < old));
+            let was_built =
+                |(hash, at): (u64, Time)| hash == key.hash() && now.time.0 <= at.0 + FOLLOWING_MS;
+            replica.hints.is_next_building =
+                !ends_sooner || replica.hints.last_built.is_some_and(was_built);
+        }
+    }
+
+    /// The keys of `key`'s range that match these patterns are about to be deleted.
+    pub(crate) fn track_patterns(&mut self, key: &Key<'_>, patterns: &crate::Patterns, now: Now) {
+        if let Some(replica) = &mut self.replica {
+            let change = KeyChange::new(Scope::Pattern, key.database().0, patterns.as_bytes());
+            replica.replication.track(range_of(key), change, true);
+            replica.replication.tell_followers(
+                range_of(key),
+                change,
+                self.cache.stats().evicted > 0,
+                now.cluster_time(),
+            );
+        }
+    }
+}
