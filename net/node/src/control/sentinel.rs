@@ -148,7 +148,10 @@ fn events(name: &str, before: &[Instance], live: &[Instance]) -> Vec<(&'static s
     };
     let (old, new) = (address(master), address(&live[0]));
     if !master.is_down && live.iter().all(|one| one.is_down || address(one) != old) {
-        let (count, quorum) = (live.len(), quorum_of(live));
+        let (count, quorum) = (
+            live.iter().filter(|one| !one.is_down).count(),
+            quorum_of(live),
+        );
         events.push(("+sdown", format!("master {name} {old}")));
         events.push((
             "+odown",
