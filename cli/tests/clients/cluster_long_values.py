@@ -364,7 +364,7 @@ def format_level(context):
             del holder.flags["format_level"]
             holder.start()
             cluster.wait_ready()
-            wait_until(lambda: levels() == [3, 3, 3], 15, "the format level rises", 0.1)
+            wait_until(lambda: levels() == [4, 4, 4], 15, "the format level rises", 0.1)
             writes.wait_for(150)
             writes.require_confirmed()
         cluster.wait_still(holder)
