@@ -196,11 +196,13 @@ def what_cannot_work_is_refused(context):
         primary, replica = cluster.holders()[0]
         standby, = set(cluster.nodes) - {primary, replica}
         require("stands by" in standby.call("CLIENT", "TRACKING", "ON", "BCAST"), "a standby takes BCAST")
-        with primary.connect() as writer, Connection(replica.replica_port) as reader:
+        with primary.connect() as writer, primary.connect() as plain, Connection(replica.replica_port) as reader:
             require(reader.call("EVAL", "#!lua\nreturn 1", 0).startswith("READONLY"), "a script that declares writes")
-            for command in (("MULTI",), ("SELECT", 3), ("SET", "key", 1)):
-                writer.ok(*command)
+            for link, database in ((writer, 3), (plain, 0)):
+                for command in (("MULTI",), ("SELECT", database), ("SET", "key", 1)):
+                    link.ok(*command)
             cluster.operator("layout", "spread", timeout=60)
+            equal(plain.call("EXEC"), [b"OK", b"OK"], "a transaction that selects database 0")
             for link, command in ((writer, "EXEC"), (reader, "DBSIZE")):
                 with contextlib.suppress(Closed, ConnectionError):
                     require(False, f"{command} is answered with {link.call(command)}")

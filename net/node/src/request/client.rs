@@ -257,7 +257,10 @@ impl Client {
         // In a spread cluster it would read a part of the keys, or write to another database than it means.
         if self.checks.is_whole
             && !dispatcher.process().is_whole()
-            && (self.is_read_only() || self.transaction.any_queued(|spec, _| spec.id == SELECT))
+            && (self.is_read_only()
+                || self
+                    .transaction
+                    .any_queued(|spec, args| spec.id == SELECT && args.last() != Some(&&b"0"[..])))
         {
             return false;
         }
