@@ -10,7 +10,7 @@ from harness import require
 from keeping.nodes import ONCE
 from redis_py import equal
 from resp import Connection
-from returning.setup import by_role, cut_off, total, write
+from returning.setup import by_role, cut_off, saving_cluster, total, write
 
 TTL = ("EX", 3_600)
 
@@ -106,7 +106,7 @@ def patterns_and_flushes_reach_what_only_a_replica_has(context):
         write(primary, [("CONFIG", "SET", "maxmemory", "16mb")])
         for start in range(0, 6_000, 200):
             write(primary, (("SET", start + number, os.urandom(3_000)) for number in range(200)), replicas=2)
-        write(primary, [("DELMATCH", "*0")])
+        write(primary, [("DELMATCH", "*0")], replicas=2)
         with Connection(replica.replica_port, host=replica.host) as link:
             equal([link.call("EXISTS", key) for key in (10, 11)], [0, 1], "the replica's keys")
         cut_off(cluster, lone)
@@ -123,3 +123,21 @@ def an_invalidation_follows_a_swap_of_the_other_side(context):
     with healed(context, before, [("DEL", "key")], [("SWAPDB", 0, 1)], layout="whole") as cluster:
         write(cluster.nodes[0], [("SWAPDB", 0, 1)])
         require_values(cluster, ["key"], None)
+
+
+@check(timeout=60, **ONCE)
+def a_pattern_reaches_a_replica_that_was_away(context):
+    """Also if the primary that has executed it is gone by then."""
+    with saving_cluster(context, 3, layout="whole", replicas=2, max_memory="64MiB") as cluster:
+        *small, away = by_role(cluster)
+        for node in small:
+            write(node, [("CONFIG", "SET", "maxmemory", "16mb")])
+        for start in range(0, 6_000, 200):
+            write(small[0], (("SET", start + number, os.urandom(3_000)) for number in range(200)), replicas=2)
+        away.terminate()
+        write(small[0], [("DELMATCH", "*0")], replicas=1)
+        small[0].terminate()
+        away.start()
+        cluster.wait_ready()
+        cluster.operator("failover", node=away)
+        equal([away.call("EXISTS", key) for key in (10, 11)], [0, 1], "keys that only it had")

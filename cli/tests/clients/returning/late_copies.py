@@ -10,7 +10,7 @@ from harness import require, wait_until
 from keeping.data import fill, require_same, state
 from keeping.nodes import ONCE, senior_first, start_with_snapshots
 from redis_py import equal
-from returning.setup import LAYOUTS, by_role, saving_cluster, total, write
+from returning.setup import LAYOUTS, by_role, kept_file, saving_cluster, total, write
 
 
 def save_and_kill(*nodes):
@@ -29,12 +29,6 @@ def bring_back(cluster, *nodes):
     for node in nodes:
         node.start()
     cluster.wait_ready()
-
-
-def kept_file(node):
-    node.call("SAVE", timeout=30)
-    path = f"{node.flags['snapshot_dir']}/cache.snapshot.refused"
-    return path if os.path.exists(path) else None
 
 
 @check(timeout=100, **ONCE)
@@ -181,11 +175,13 @@ def deletions_come_back_through_two_gaps(context):
 def saved_writes_of_a_branch_are_kept_or_counted(context):
     with saving_cluster(context, 3) as cluster:
         *others, last = cluster.nodes
+        write(last, (("SET", number, "old") for number in range(200)), replicas=1)
         save_and_kill(*others)
         wait_until(last.provisional, 15, "it serves alone", 0.1)
         write(last, (("SET", number, 1) for number in range(200)))
         save_and_kill(last)
         bring_back(cluster, *cluster.nodes)
+        equal(set(last.call("MGET", *range(200))), {b"1", None}, "the values")
         equal(last.call("DBSIZE") + total(cluster, "writes_given_up"), 200, "keys, and writes that were given up")
         require(kept_file(last), "its file is overwritten")
 
@@ -196,7 +192,7 @@ def a_copy_that_went_on_empty_replaces_no_older_queue(context):
         dead = []
         for age in ("old", "new"):
             dead.extend(cluster.owners())
-            write(dead[-1], [("RPUSH", "jobs", age), ("MSET", age, 1, "both", age)])
+            write(dead[-1], [("RPUSH", "jobs", age), ("HSET", "states", age, 1), ("MSET", age, 1, "both", age)])
             save_and_kill(dead[-1])
             wait_until(lambda: cluster.owners() != dead[-1:], 20, "another goes on", 0.1)
             cluster.wait_ready()
@@ -204,6 +200,7 @@ def a_copy_that_went_on_empty_replaces_no_older_queue(context):
             bring_back(cluster, node)
         equal(dead[0].call("MGET", "old", "new", "both"), [b"1", b"1", b"new"], "the values")
         equal(dead[0].call("LRANGE", "jobs", 0, -1), [b"old"], "the queue")
+        equal(dead[0].call("HKEYS", "states"), [b"old"], "the protected hash")
         require(kept_file(dead[1]), "the new job is lost")
 
 

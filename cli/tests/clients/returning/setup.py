@@ -1,6 +1,7 @@
 """What the checks of this folder share."""
 
 import contextlib
+import os
 
 from cluster import Cluster
 from harness import wait_until
@@ -31,6 +32,12 @@ def write(node, commands, replicas=0):
 def total(cluster, name):
     """A counter of the cluster, over all live nodes."""
     return sum(node.metrics()[f"fulmar_cluster_{name}_total"] for node in cluster.live())
+
+
+def kept_file(node):
+    node.call("SAVE", timeout=30)
+    path = f"{node.flags['snapshot_dir']}/cache.snapshot.refused"
+    return path if os.path.exists(path) else None
 
 
 def cut_off(cluster, node):

@@ -57,7 +57,7 @@ const RECEIPT: u8 = 28;
 const RECEIPTS_DROPPED: u8 = 29;
 const FLUSH_DATABASE: u8 = 30;
 const GAP: u8 = 31;
-const INVALIDATE: u8 = 32;
+const SWEEP: u8 = 32;
 
 const ACK: u8 = 1;
 const START: u8 = 2;
@@ -183,7 +183,7 @@ impl EntrySink for EntryEncoder<'_> {
                 encode_lane(lane, out);
                 encode_value(bytes, out);
             }
-            EntryKind::Gap { part: bytes } | EntryKind::Invalidate { records: bytes } => {
+            EntryKind::Gap { part: bytes } | EntryKind::Sweep { record: bytes } => {
                 encode_value(bytes, out);
             }
             EntryKind::ValueEdit { lane, changes } => {
@@ -268,7 +268,7 @@ const fn kind_of(kind: &EntryKind<'_>) -> u8 {
         EntryKind::Flush { label: None } => FLUSH,
         EntryKind::Flush { label: Some(_) } => FLUSH_DATABASE,
         EntryKind::Gap { .. } => GAP,
-        EntryKind::Invalidate { .. } => INVALIDATE,
+        EntryKind::Sweep { .. } => SWEEP,
         EntryKind::Reached => REACHED,
         EntryKind::Fetched => FETCHED,
         EntryKind::Touch { .. } => TOUCH,
@@ -374,8 +374,8 @@ pub fn decode_entry(
         FLUSH_DATABASE => give(EntryKind::Flush {
             label: Some(input.try_get_u8()?),
         }),
-        INVALIDATE => give(EntryKind::Invalidate {
-            records: decode_value(input, PART_BYTES_MAX)?,
+        SWEEP => give(EntryKind::Sweep {
+            record: decode_value(input, PART_BYTES_MAX)?,
         }),
         GAP => give(EntryKind::Gap {
             part: decode_value(input, PART_BYTES_MAX)?,
@@ -827,6 +827,7 @@ mod tests {
             EntryKind::ReceiptsDropped { age_ms: 9 },
             EntryKind::Flush { label: None },
             EntryKind::Flush { label: Some(3) },
+            EntryKind::Sweep { record: b"record" },
             EntryKind::Reached,
             EntryKind::Fetched,
         ]
@@ -957,7 +958,7 @@ mod tests {
         let mut bytes = Vec::new();
         EntryEncoder(&mut bytes).entry(&entry(EntryKind::Flush { label: None }));
         let mut nothing = |_: &Entry<'_>| panic!("no entry");
-        for (at, value) in [(0, 0), (0, super::INVALIDATE + 1), (2, 8)] {
+        for (at, value) in [(0, 0), (0, super::SWEEP + 1), (2, 8)] {
             let mut damaged = bytes.clone();
             damaged[at] = value;
             let result = decode_entry(&mut damaged.as_slice(), &mut nothing);

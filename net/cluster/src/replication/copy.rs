@@ -51,8 +51,6 @@ pub(super) struct RangeCopy {
     pub(super) announced: Seq,
     /// The log has all its changes after this.
     pub(super) floor: Seq,
-    /// A copy from before this write of a primary may have keys that it has evicted, and then deleted by a pattern.
-    pub(super) swept_at: Seq,
     /// Entries of the range before this place in the log are from an earlier life of the copy.
     pub(super) log_start: LogOffset,
     /// Entries before this place may be writes that a rewind has undone. They only say which keys to send.
@@ -144,7 +142,6 @@ impl RangeCopy {
             head: Seq(0),
             announced: Seq(0),
             floor: Seq(0),
-            swept_at: Seq(0),
             log_start: LogOffset(0),
             rewound_at: LogOffset(0),
             rewound_to: None,
@@ -270,7 +267,6 @@ impl RangeCopy {
         (self.freshness, self.is_restored) = (Freshness::Current, false);
         (self.history, self.gaps) = (History::default(), Gaps::default());
         (self.seq, self.head, self.floor) = (Seq(0), Seq(0), Seq(0));
-        self.swept_at = Seq(0);
         (self.announced, self.rewound_to) = (Seq(0), None);
     }
 

@@ -135,8 +135,6 @@ pub const SAVED_CHANGED_KEYS_BYTES_MAX: usize = 256 * 1024;
 pub const CHANGED_PATTERNS_MAX: usize = 256;
 /// Sets of invalidations that a range keeps apart. Later ones are added to the last.
 pub const DISCARDED_MAX: usize = 3;
-/// Flushes and patterns that wait to be sent to one follower. It does not get further ones.
-pub const UNSENT_INVALIDATIONS_MAX: usize = 8 * 1024;
 /// Ranges that a core merges at a time.
 pub const MERGES_AT_ONCE: usize = 32;
 /// A request of a merge ends with the record or entry that reaches this many bytes.

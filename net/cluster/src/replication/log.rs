@@ -38,14 +38,16 @@ pub enum LogKind<'a> {
     Edited(&'a [u8], Effect<'a>, Option<Time>),
     /// The range was emptied: in the database with this label, or in all.
     Flushed(Option<u8>),
+    /// The evictable keys that this [record](super::KeyChange) includes are gone. It names its database by the label.
+    Swept(&'a [u8]),
 }
 
 impl<'a> LogKind<'a> {
-    /// The key, unless it is a flush.
+    /// The key, if it is about one.
     pub fn key(&self) -> Option<&'a [u8]> {
         match *self {
             Self::Changed(key) | Self::Deleted(key) | Self::Edited(key, ..) => Some(key),
-            Self::Flushed(_) => None,
+            Self::Flushed(_) | Self::Swept(_) => None,
         }
     }
 }
@@ -80,6 +82,8 @@ const FLUSHED: u16 = u16::MAX;
 const FLUSHED_DATABASE: u16 = 0xFE00;
 /// Set in a key's length: an effect follows the key.
 const EDITED: u16 = 1 << 15;
+/// Set in a range: a record stands in place of the key.
+const SWEPT: u16 = 1 << 12;
 /// Set in a range: the write does not make other values of its key wrong.
 const SPARES: u16 = 1 << 13;
 /// Set in a range: the key was deleted.
@@ -134,11 +138,16 @@ impl Log {
     /// Appends an entry. `dropped` is called for entries that are dropped to make room for it.
     #[inline]
     pub fn append(&mut self, entry: &LogEntry<'_>, now: Time, dropped: impl FnMut(Range, Seq)) {
-        let key = entry.kind.key().unwrap_or_default();
+        let (key, flag) = match entry.kind {
+            LogKind::Changed(key) | LogKind::Edited(key, ..) => (key, 0),
+            LogKind::Deleted(key) => (key, DELETED),
+            LogKind::Swept(record) => (record, SWEPT),
+            LogKind::Flushed(_) => (&[][..], 0),
+        };
         let length = u16::try_from(key.len()).expect("keys are short");
         debug_assert!(length < EDITED);
         let (length, effect_bytes) = match entry.kind {
-            LogKind::Changed(_) | LogKind::Deleted(_) => (length, 0),
+            LogKind::Changed(_) | LogKind::Deleted(_) | LogKind::Swept(_) => (length, 0),
             LogKind::Edited(_, effect, _) => {
                 (length | EDITED, EFFECT_HEADER_BYTES + effect.changes.len())
             }
@@ -150,12 +159,7 @@ impl Log {
         let mark = self.head;
         let place = self.make_room(entry_bytes, dropped);
         let (header, rest) = self.ring[place..place + entry_bytes].split_at_mut(HEADER_BYTES);
-        let deleted = if matches!(entry.kind, LogKind::Deleted(_)) {
-            DELETED
-        } else {
-            0
-        };
-        let range = entry.range.index() | deleted | std::mem::take(&mut self.next_flags);
+        let range = entry.range.index() | flag | std::mem::take(&mut self.next_flags);
         header[..2].copy_from_slice(&range.to_le_bytes());
         header[2..10].copy_from_slice(&entry.seq.0.to_le_bytes());
         header[10..].copy_from_slice(&length.to_le_bytes());
@@ -247,7 +251,7 @@ impl Log {
         }
         let header = &self.ring[place..place + HEADER_BYTES];
         let marked_range = u16::from_le_bytes([header[0], header[1]]);
-        let range = Range::from_index(marked_range & !(JOINED | DELETED | SPARES))
+        let range = Range::from_index(marked_range & !(JOINED | DELETED | SPARES | SWEPT))
             .expect("it was appended as a range");
         let seq = header[2..10].try_into().expect("eight bytes");
         let length = u16::from_le_bytes([header[10], header[11]]);
@@ -256,8 +260,9 @@ impl Log {
             FLUSHED => (LogKind::Flushed(None), 0),
             FLUSHED_DATABASE.. => (LogKind::Flushed(Some(header[10])), 0),
             ..EDITED => match &rest[..usize::from(length)] {
-                key if marked_range & DELETED == 0 => (LogKind::Changed(key), key.len()),
-                key => (LogKind::Deleted(key), key.len()),
+                key if marked_range & (DELETED | SWEPT) == 0 => (LogKind::Changed(key), key.len()),
+                key if marked_range & SWEPT == 0 => (LogKind::Deleted(key), key.len()),
+                record => (LogKind::Swept(record), record.len()),
             },
             _ => {
                 let (key, rest) = rest.split_at(usize::from(length - EDITED));
@@ -401,7 +406,7 @@ mod tests {
                     assert_eq!(effect, effect_of(entry.seq.0, effect.changes));
                     Some([key, effect.changes].concat())
                 }
-                LogKind::Flushed(_) => None,
+                LogKind::Flushed(_) | LogKind::Swept(_) => None,
             };
             found.push((entry.range.index(), entry.seq.0, key));
             assert!(next > at);

@@ -179,8 +179,8 @@ pub enum EntryKind<'a> {
     ReceiptsDropped { age_ms: u64 },
     /// A part of the range's gaps, of at most `PART_BYTES_MAX`.
     Gap { part: &'a [u8] },
-    /// The primary is about to delete the keys that these records name. A follower may have more of them.
-    Invalidate { records: &'a [u8] },
+    /// The primary is about to delete the keys that this record includes. A follower may have more of them.
+    Sweep { record: &'a [u8] },
     /// All writes up to `seq` are sent. The follower takes that as its position, and acknowledges it.
     Reached,
     /// All keys asked for with [`Control::Fetch`] up to the last [`Control::FetchEnd`] are sent.

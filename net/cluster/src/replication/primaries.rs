@@ -81,9 +81,6 @@ impl Replication {
         if context.concerns_merge {
             match entry.kind {
                 EntryKind::Gap { part } => self.apply_gap_part(entry.range, part),
-                EntryKind::Invalidate { records } => {
-                    super::merge::follow_invalidation(entry.range, records, store);
-                }
                 _ => self.plan_late_copy(entry.range),
             }
         }

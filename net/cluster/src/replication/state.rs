@@ -46,6 +46,8 @@ pub struct Counts {
     pub merged_keys: u64,
     /// Keys of this node's late copies that were given up, although nobody else may have what they had.
     pub unmerged_keys: u64,
+    /// How often a late copy had a key that may not be evicted, and there was no room for it here.
+    pub refused_merges: u64,
 }
 
 impl std::ops::AddAssign for Counts {
@@ -58,6 +60,7 @@ impl std::ops::AddAssign for Counts {
         self.invalidated_keys += other.invalidated_keys;
         self.merged_keys += other.merged_keys;
         self.unmerged_keys += other.unmerged_keys;
+        self.refused_merges += other.refused_merges;
     }
 }
 
@@ -219,7 +222,7 @@ impl Replication {
     }
 
     #[inline]
-    fn log(&mut self, range: Range, kind: LogKind<'_>, now: Time) -> Option<Stamp> {
+    pub(super) fn log(&mut self, range: Range, kind: LogKind<'_>, now: Time) -> Option<Stamp> {
         let copy = self
             .copies
             .get_mut(range)

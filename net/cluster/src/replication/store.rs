@@ -158,6 +158,12 @@ pub trait Store {
     /// Whether an item with this time to live may be dropped for lack of memory.
     fn may_evict(&self, range: Range, key: &[u8], ttl_ms: Option<u64>) -> bool;
 
+    /// Whether a key exists, and the policy may evict it.
+    fn is_evictable(&self, range: Range, key: &[u8]) -> bool {
+        self.head(range, key)
+            .is_some_and(|head| self.may_evict(range, key, head.ttl_ms))
+    }
+
     /// Applies an effect's changes to a long value or a collection, and gives it a new stamp. If they change its deadline, it
     /// has `ttl_ms` left. If that fails, the key is deleted and the result is false.
     fn edit(

@@ -104,10 +104,7 @@ impl Touches {
     /// The first key at `offset` or behind it, with its range, and where the next one is.
     pub(super) fn next(&self, offset: LogOffset) -> Option<(Range, &[u8], LogOffset)> {
         let (entry, next) = self.log.at(offset.max(self.log.oldest()))?;
-        match entry.kind {
-            LogKind::Changed(key) => Some((entry.range, key, next)),
-            LogKind::Edited(..) | LogKind::Deleted(_) | LogKind::Flushed(_) => None,
-        }
+        Some((entry.range, entry.kind.key()?, next))
     }
 }
 

@@ -113,10 +113,10 @@ impl Shard {
         if let Some(replica) = &mut self.replica {
             let change = KeyChange::new(Scope::Pattern, key.database().0, patterns.as_bytes());
             replica.replication.track(range_of(key), change, true);
-            replica.replication.tell_followers(
+            replica.replication.log_sweep(
                 range_of(key),
                 change,
-                self.cache.stats().evicted > 0,
+                replica.labels.of(key.database()),
                 now.cluster_time(),
             );
         }

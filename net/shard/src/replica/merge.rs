@@ -111,6 +111,12 @@ impl MergeStore for ShardStore<'_> {
         })
     }
 
+    fn label_of(&self, database: u8) -> u8 {
+        self.names
+            .labels
+            .of(Database(database % WHOLE_DATABASES_COUNT))
+    }
+
     fn database_of(&self, label: u8) -> u8 {
         self.names.labels.database(label).unwrap_or_default().0
     }
@@ -134,10 +140,6 @@ impl MergeStore for ShardStore<'_> {
 
     fn value_bytes_max(&self) -> usize {
         self.value_bytes_max
-    }
-
-    fn has_evicted(&self) -> bool {
-        self.cache.stats().evicted > 0
     }
 
     fn evict(&mut self, range: Range, name: &[u8]) {

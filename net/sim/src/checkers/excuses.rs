@@ -34,7 +34,6 @@ excuses! {
     OldSnapshot: "tasks/back-up.md", "it brings back values and locks that were deleted since";
     Invalidated: "guarantees.md", "The key is dropped even if the other side has written it since";
     ProtectedKey: "guarantees.md", "Queues, and keys that may not be evicted, keep the other side's values.";
-    AbsentReplica: "known-issues.md", "A replica that is disconnected during a `DELMATCH`";
     LateCopy: "tasks/back-up.md", "Late keys come back one by one, so a transaction may be restored in part.";
     NoMerges: "internals/merges.md", "Below format level 4 nothing is merged";
     Evicted: "guarantees.md", "Each node evicts independently";

@@ -45,10 +45,6 @@ pub(crate) fn check(
             Excuse::Failover,
             has_failed_over() && timeline.has_primary_died(invalidation),
         )
-        || excuse(
-            Excuse::AbsentReplica,
-            is_left_over() && timeline.was_copy_struck(invalidation),
-        )
         || excuse(Excuse::OldSnapshot, timeline.may_be_rolled_back(since));
     require(holds, || {
         format!("a value is back that was invalidated: {invalidation:?}")

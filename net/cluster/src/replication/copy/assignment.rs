@@ -107,7 +107,6 @@ impl RangeCopy {
         self.completeness = Completeness::Complete;
         (self.freshness, self.is_restored) = (Freshness::Current, false);
         (self.seq, self.head, self.rewound_to) = (start, start, None);
-        self.swept_at = self.swept_at.min(start);
     }
 
     /// Makes a primary begin anew with the next topology, like an incomplete copy that is promoted.

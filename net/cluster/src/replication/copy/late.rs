@@ -1,7 +1,7 @@
 //! A copy that has missed a change of its primary, and is kept as it is until that primary has been asked to [merge](crate::replication::merge) it.
 
 use super::{Assignment, Completeness, Freshness, RangeCopy, State};
-use crate::replication::merge::Point;
+use crate::replication::merge::{Point, names_where};
 use crate::replication::{Fork, History, Store};
 use crate::{Epoch, Seq};
 
@@ -90,20 +90,14 @@ impl RangeCopy {
 
     /// Drops the keys that are too old to be served, and returns their number.
     pub(in crate::replication) fn drop_evictable(&mut self, store: &mut dyn Store) -> u64 {
-        let (range, mut cursor, mut count) = (self.range, Some(0), 0);
-        while let Some((names, next)) = cursor.map(|cursor| store.names_from(range, cursor)) {
-            for name in names {
-                if store
-                    .head(range, &name)
-                    .is_some_and(|head| store.may_evict(range, &name, head.ttl_ms))
-                {
-                    store.delete(range, &name);
-                    (count, self.completeness) = (count + 1, Completeness::Incomplete);
-                }
-            }
-            cursor = (next != 0).then_some(next);
+        let names = names_where(self.range, store, |name| {
+            store.is_evictable(self.range, name)
+        });
+        for name in &names {
+            store.delete(self.range, name);
+            self.completeness = Completeness::Incomplete;
         }
-        count
+        names.len() as u64
     }
 
     /// The primary has taken what it wants. False if the copy is of no use any more.

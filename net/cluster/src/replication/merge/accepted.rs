@@ -64,9 +64,7 @@ impl Accepted {
         let includes = |wide: KeyChange<'_>| {
             wide.reach == Reach::Everything
                 && wide.scope != Scope::Swap
-                && wide.includes(key.database, key.text, |pattern, key| {
-                    store.is_match(pattern, key)
-                })
+                && wide.includes((key.database, key.text), store)
         };
         if sets().next().is_none() {
             Knowledge::Full

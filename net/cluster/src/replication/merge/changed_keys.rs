@@ -9,6 +9,7 @@ use std::hash::{BuildHasher, RandomState};
 use bytes::{Buf, BufMut};
 use hashbrown::HashTable;
 
+use super::MergeStore;
 use crate::replication::limits::{CHANGED_PATTERNS_MAX, KEY_BYTES_MAX, MERGE_STEP_BYTES};
 
 const CACHED_VALUES: u8 = 0x80;
@@ -75,7 +76,7 @@ impl<'a> KeyChange<'a> {
         std::iter::from_fn(move || Self::decode(&mut records))
     }
 
-    fn decode(input: &mut &'a [u8]) -> Option<Self> {
+    pub(super) fn decode(input: &mut &'a [u8]) -> Option<Self> {
         let scopes = [
             Scope::Key,
             Scope::Pattern,
@@ -113,15 +114,10 @@ impl<'a> KeyChange<'a> {
     }
 
     /// Whether a key is known to be among those that it is about.
-    pub(super) fn includes(
-        &self,
-        database: u8,
-        key: &[u8],
-        is_match: impl Fn(&[u8], &[u8]) -> bool,
-    ) -> bool {
+    pub(super) fn includes(&self, (database, key): (u8, &[u8]), store: &dyn MergeStore) -> bool {
         match self.scope {
             Scope::Key => (self.database, self.text) == (database, key),
-            Scope::Pattern => self.database == database && is_match(self.text, key),
+            Scope::Pattern => self.database == database && store.is_match(self.text, key),
             Scope::Database | Scope::Swap => self.database == database,
             Scope::All => true,
             Scope::Unknown => false,

@@ -3,7 +3,7 @@
 use super::MergeStore;
 use super::changed_keys::{KeyChange, Reach, Scope};
 use crate::replication::limits::KEY_BYTES_MAX;
-use crate::replication::{Replication, Store};
+use crate::replication::{LogKind, Replication, Store};
 use crate::{Range, Time};
 
 /// The changes that are about many keys. One that has forgotten its keys means all.
@@ -29,19 +29,19 @@ fn after_swaps(change: KeyChange<'_>, swapped: u32) -> impl Iterator<Item = KeyC
         .map(move |database| KeyChange { database, ..change })
 }
 
-/// The next few names that such changes include, and the next cursor.
-fn included_from(
-    (range, cursor): (Range, u64),
-    wide: &[KeyChange<'_>],
-    store: &dyn MergeStore,
-) -> (Vec<Box<[u8]>>, u64) {
-    let (mut names, next) = store.names_from(range, cursor);
-    names.retain(|name| {
-        let (database, key) = store.resolve(range, name);
-        wide.iter()
-            .any(|one| one.includes(database, key, |pattern, key| store.is_match(pattern, key)))
+/// The names of a range that are wanted. O(the range's keys).
+pub(in crate::replication) fn names_where(
+    range: Range,
+    store: &dyn Store,
+    is_wanted: impl Fn(&[u8]) -> bool,
+) -> Vec<Box<[u8]>> {
+    let steps = std::iter::successors(Some(store.names_from(range, 0)), |&(_, next)| {
+        (next != 0).then(|| store.names_from(range, next))
     });
-    (names, next)
+    steps
+        .flat_map(|(names, _)| names)
+        .filter(|name| is_wanted(name))
+        .collect()
 }
 
 /// False for what may be a queue, and for what the policy protects. `None` if the key is missing.
@@ -50,34 +50,30 @@ pub(super) fn is_cached(range: Range, name: &[u8], store: &dyn MergeStore) -> Op
     Some(store.is_value(range, name) && store.may_evict(range, name, head.ttl_ms))
 }
 
-/// A follower's part of a flush or pattern: the primary can't name the keys that it has evicted. O(the range's keys).
-#[cold]
-#[inline(never)]
-pub(in crate::replication) fn follow_invalidation(
+/// The change of a [`LogKind::Swept`]. `None` if that is not one valid record.
+pub(super) fn swept_change<'r>(
+    mut record: &'r [u8],
+    store: &dyn MergeStore,
+) -> Option<KeyChange<'r>> {
+    let change = KeyChange::decode(&mut record).filter(|_| record.is_empty())?;
+    Some(KeyChange {
+        database: store.database_of(change.database),
+        ..change
+    })
+}
+
+/// What a follower has to drop for a sweep. The primary names the keys that may not be evicted, since it has them all.
+pub(in crate::replication) fn swept_names(
     range: Range,
-    records: &[u8],
-    store: &mut dyn Store,
-) {
-    let Some(store) = store.for_merges() else {
-        return;
-    };
-    let (wide, mut cursor) = (Vec::from_iter(wide_changes(records)), Some(0));
-    while let Some((names, next)) =
-        cursor.map(|cursor| included_from((range, cursor), &wide, store))
-    {
-        for name in names {
-            let may_evict = store
-                .head(range, &name)
-                .is_some_and(|head| store.may_evict(range, &name, head.ttl_ms));
-            if may_evict
-                && (wide.iter().all(|one| one.reach == Reach::Everything)
-                    || store.is_value(range, &name))
-            {
-                store.delete(range, &name);
-            }
-        }
-        cursor = (next != 0).then_some(next);
-    }
+    record: &[u8],
+    store: &dyn MergeStore,
+) -> Option<Vec<Box<[u8]>>> {
+    let change = swept_change(record, store)?;
+    Some(names_where(range, store, |name| {
+        change.includes(store.resolve(range, name), store)
+            && store.is_evictable(range, name)
+            && (change.reach == Reach::Everything || store.is_value(range, name))
+    }))
 }
 
 impl Replication {
@@ -102,52 +98,37 @@ impl Replication {
             }
             for change in wide.iter().map(|one| one.of_cached_values()) {
                 self.track(range, change, false);
-                self.tell_followers(range, change, store.has_evicted(), now);
+                self.log_sweep(range, change, store.label_of(change.database), now);
             }
         }
         if wide.is_empty() {
             return 0;
         }
-        let (names, next) = included_from((range, cursor), &wide, store);
+        let (names, next) = store.names_from(range, cursor);
         for name in names {
-            self.drop_cached(range, &name, store, now);
+            if wide
+                .iter()
+                .any(|one| one.includes(store.resolve(range, &name), store))
+            {
+                self.drop_cached(range, &name, store, now);
+            }
         }
         next
     }
 
-    /// To be called before this primary deletes all keys that `change` includes: its followers may have more of them.
-    /// If it `has_evicted` any keys, a node that is away now will need a full sync.
-    pub fn tell_followers(
-        &mut self,
-        range: Range,
-        change: KeyChange<'_>,
-        has_evicted: bool,
-        now: Time,
-    ) {
-        if self.can_merge() && self.is_primary(range) && change.text.len() <= KEY_BYTES_MAX {
+    /// To be called before this primary deletes all keys that `change` includes: its followers may have some that it has
+    /// evicted. `label` is that of the database.
+    pub fn log_sweep(&mut self, range: Range, change: KeyChange<'_>, label: u8, now: Time) {
+        if self.can_merge() && change.text.len() <= KEY_BYTES_MAX {
             let mut record = Vec::new();
-            change.encode(&mut record);
-            self.senders
-                .iter_mut()
-                .for_each(|sender| sender.note_invalidation(range, &record));
-            if self
-                .copies
-                .get(range)
-                .is_some_and(|copy| copy.branch.is_none())
-            {
-                self.log_nothing(range, now);
+            KeyChange {
+                database: label,
+                ..change
             }
-            if let Some(copy) = self.copies.get_mut(range).filter(|_| has_evicted) {
-                copy.swept_at = copy.seq;
-            }
+            .encode(&mut record);
+            self.begin_command();
+            self.log(range, LogKind::Swept(&record), now);
         }
-    }
-
-    /// Logs a write that changes nothing, so that WAIT, a hand-over and a failover count what was sent beside the log.
-    pub(super) fn log_nothing(&mut self, range: Range, now: Time) {
-        self.begin_command();
-        self.spare_other_copies();
-        self.log_change(range, range.any_key().as_bytes(), now);
     }
 
     /// Deletes a cached value in all copies.

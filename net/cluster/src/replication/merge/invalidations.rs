@@ -4,6 +4,7 @@
 
 use super::MergeStore;
 use super::changed_keys::{ChangedKeys, KeyChange, Scope};
+use super::dropping::swept_change;
 use crate::replication::copy::RangeCopy;
 use crate::replication::limits::DISCARDED_MAX;
 use crate::replication::{LogKind, LogOffset, PrimaryTerm, Replication, Write};
@@ -29,6 +30,16 @@ impl Invalidations {
 }
 
 impl RangeCopy {
+    /// A snapshot has no invalidations. But where a branch began empty, its gap names all keys that were written.
+    fn recall_unsaved(&mut self) {
+        let unsaved = self.unsaved.insert(Invalidations::after(Seq(0)));
+        for gap in self.gaps.iter().filter(|_| self.seq > Seq(0)) {
+            gap.changed
+                .iter()
+                .for_each(|change| unsaved.keys.insert(change.of_cached_values()));
+        }
+    }
+
     /// Makes the invalidations so far ready to be sent.
     fn close_unsaved(&mut self, stays_primary: bool) {
         let Some(mut closed) = self.unsaved.take().filter(|one| !one.keys.is_empty()) else {
@@ -80,7 +91,12 @@ impl Replication {
         self.read_invalidations(&opened, cursor.max(self.log.oldest()), store);
         self.add_unsaved_swap(&opened);
         let can_merge = self.can_merge();
+        let is_admitted = !is_branch && next.is_life_of(own, self.own.incarnation);
         for copy in self.copies.iter_mut() {
+            if is_admitted && next.copies(copy.range).primary != own && copy.is_saved_empty_start()
+            {
+                copy.recall_unsaved();
+            }
             if !is_branch || next.copies(copy.range).primary != own {
                 copy.unsaved.take_if(|_| !can_merge);
                 copy.close_unsaved(next.copies(copy.range).primary == own);
@@ -96,7 +112,10 @@ impl Replication {
         let first = self.primary_ranges.iter().next();
         if let Some(range) = first {
             let earlier = self.merges.last_swap.map_or(0, |(_, bits)| bits);
-            self.log_nothing(range, now);
+            // A write that changes nothing, so that WAIT, a hand-over and a failover count the swap.
+            self.begin_command();
+            self.spare_other_copies();
+            self.log_change(range, range.any_key().as_bytes(), now);
             self.merges.last_swap = self
                 .last_write(range)
                 .zip(Some(earlier | 1 << databases[0] | 1 << databases[1]));
@@ -167,6 +186,9 @@ impl Replication {
                     LogKind::Flushed(None) => KeyChange::new(Scope::All, 0, &[]),
                     LogKind::Flushed(Some(label)) => {
                         KeyChange::new(Scope::Database, store.database_of(label), &[])
+                    }
+                    LogKind::Swept(record) => {
+                        swept_change(record, store).expect("it was encoded here")
                     }
                     LogKind::Changed(name) | LogKind::Deleted(name) | LogKind::Edited(name, ..) => {
                         let (database, key) = store.resolve(entry.range, name);

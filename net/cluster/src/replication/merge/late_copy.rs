@@ -6,6 +6,7 @@ use std::hash::BuildHasher;
 use super::MergeStore;
 use super::accepted::{Accepted, Knowledge};
 use super::changed_keys::{KeyChange, Reach, Scope};
+use super::dropping::is_cached;
 use super::gaps::{Gap, GapHead, Gaps, Point};
 use super::item_reader::LANE;
 use super::message::{LateCopy, Reply, Step};
@@ -29,6 +30,14 @@ fn require_fit(value_bytes: usize, store: &dyn MergeStore) -> Result<(), Refusal
     (value_bytes <= store.value_bytes_max())
         .then_some(())
         .ok_or(Refusal::Unmerged)
+}
+
+/// Whether a value that was begun anew may take its place. A queue or a protected hash would lose its older elements.
+fn is_replaceable(range: Range, name: &[u8], store: &dyn MergeStore) -> bool {
+    is_cached(range, name, store) == Some(true)
+        || store
+            .head(range, name)
+            .is_some_and(|head| head.elements_count == 0)
 }
 
 impl Replication {
@@ -116,8 +125,7 @@ impl Replication {
             !sent.contains(&sent.hasher().hash_one((database, key)))
                 && match accepted.knowledge_of(name, store) {
                     Knowledge::Full => true,
-                    // A queue that it has begun and emptied says nothing about the older jobs.
-                    Knowledge::Changed => store.is_value(range, name),
+                    Knowledge::Changed => is_replaceable(range, name, store),
                     Knowledge::Unknown | Knowledge::Unchanged => false,
                 }
                 && !gaps.iter().any(|gap| gap.changed.contains(change))
@@ -226,6 +234,7 @@ impl Replication {
         self.log_change(range, &name, now);
         self.counts.merged_keys += u64::from(!is_lost);
         if is_lost {
+            self.counts.refused_merges += 1;
             Err(Refusal::NoRoom)
         } else {
             Ok(())
@@ -258,7 +267,7 @@ impl Replication {
         let wide = || {
             sets().flat_map(|set| set.wide()).filter(|wide| {
                 (is_cached || wide.reach == Reach::Everything)
-                    && wide.includes(database, key, |pattern, key| store.is_match(pattern, key))
+                    && wide.includes((database, key), store)
             })
         };
         let is_flushed = wide().any(|one| one.scope != Scope::Swap);
@@ -280,11 +289,12 @@ impl Replication {
             Err(Refusal::Unmerged)
         } else if !exists {
             Ok(name.into())
+        } else if !accepted.is_newest {
+            Err(Refusal::Outdated)
         } else {
             match accepted.knowledge_of(&name, store) {
-                _ if !accepted.is_newest => Err(Refusal::Outdated),
                 Knowledge::Unchanged => Err(Refusal::Outdated),
-                Knowledge::Changed | Knowledge::Unknown if !store.is_value(range, &name) => {
+                Knowledge::Changed | Knowledge::Unknown if !is_replaceable(range, &name, store) => {
                     Err(Refusal::Unmerged)
                 }
                 _ => Ok(name.into()),

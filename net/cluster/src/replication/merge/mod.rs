@@ -23,7 +23,7 @@ mod tracking;
 use std::collections::{BTreeMap, VecDeque};
 
 pub use changed_keys::{KeyChange, Reach, Scope};
-pub(super) use dropping::follow_invalidation;
+pub(super) use dropping::{names_where, swept_names};
 pub(super) use gaps::{GapCursor, Gaps, Point};
 pub(super) use invalidations::Invalidations;
 pub use store::MergeStore;

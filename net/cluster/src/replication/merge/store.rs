@@ -13,6 +13,9 @@ pub trait MergeStore: Store {
     /// The name of a key; `None` if there is no such database.
     fn name_of<'k>(&self, database: u8, key: &'k [u8]) -> Option<Cow<'k, [u8]>>;
 
+    /// What logs call a database. A swap exchanges the labels.
+    fn label_of(&self, database: u8) -> u8;
+
     /// The database that has this label.
     fn database_of(&self, label: u8) -> u8;
 
@@ -24,9 +27,6 @@ pub trait MergeStore: Store {
 
     /// Whether an item is a string or a hash. Other types may be queues.
     fn is_value(&self, range: Range, name: &[u8]) -> bool;
-
-    /// Whether it has ever evicted a key.
-    fn has_evicted(&self) -> bool;
 
     /// The longest string that can be stored.
     fn value_bytes_max(&self) -> usize;

@@ -72,6 +72,20 @@ impl FollowerSender {
         let (key, effect, deadline) = match entry.kind {
             LogKind::Changed(key) | LogKind::Deleted(key) => (key, None, None),
             LogKind::Edited(key, effect, deadline) => (key, Some(effect), deadline),
+            LogKind::Swept(record) => {
+                if is_wanted {
+                    let seq = context.copies.get(range).expect("it is at home here").seq;
+                    batch.push(
+                        range,
+                        term,
+                        seq,
+                        EntryKind::Sweep { record },
+                        FLUSH_COST_BYTES,
+                    );
+                    batch.keys.clear();
+                }
+                return true;
+            }
             LogKind::Flushed(label) => {
                 (self.transfers)
                     .restart_all(|other, progress| other == range && at >= progress.seen);

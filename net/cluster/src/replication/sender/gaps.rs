@@ -1,11 +1,9 @@
-//! Sends the gaps and invalidations of ranges. They go before all else, so a follower that has a write also knows that its
-//! key has changed, and drops no newer value.
+//! Sends the gaps of ranges. They go before all else, so a follower that has a write also knows that its key has changed.
 
 use super::FollowerSender;
 use super::batch::{Batch, SendContext};
 use super::followed::Stage;
 use crate::replication::EntryKind;
-use crate::replication::limits::UNSENT_INVALIDATIONS_MAX;
 use crate::{Range, Seq};
 
 impl FollowerSender {
@@ -13,34 +11,9 @@ impl FollowerSender {
         self.gap_news.get_or_insert_default().insert(range);
     }
 
-    pub(in crate::replication) fn note_invalidation(&mut self, range: Range, records: &[u8]) {
-        if self.is_connected && self.invalidations.len() < UNSENT_INVALIDATIONS_MAX {
-            self.invalidations.push((range, records.into()));
-            self.note_gap_news(range);
-        }
-    }
-
     /// False if they have filled the batch.
     #[cold]
     pub(super) fn send_gaps(&mut self, context: &SendContext<'_>, batch: &mut Batch<'_>) -> bool {
-        while let Some((range, records)) = self.invalidations.pop() {
-            if let Some(followed) = self
-                .of_range(context.copies, range)
-                .filter(|one| one.is_served())
-            {
-                batch.push(
-                    range,
-                    followed.term,
-                    Seq(0),
-                    EntryKind::Invalidate { records: &records },
-                    records.len(),
-                );
-            }
-            if batch.is_full() {
-                return false;
-            }
-        }
-        self.invalidations.shrink_to_fit();
         let ranges = self.gap_news.take().unwrap_or_default();
         for range in ranges
             .iter()

@@ -75,8 +75,6 @@ pub(super) struct FollowerSender {
     last_writes_sent: Time,
     /// The ranges whose gaps may have parts that are not sent.
     gap_news: Option<RangeSet>,
-    /// The records of flushes and patterns that the follower is to apply itself, until they are sent.
-    invalidations: Vec<(Range, Box<[u8]>)>,
     /// The number of the last receipt that was sent.
     last_receipt: u64,
     /// The place up to which read keys were reported, and when that last happened.
@@ -156,7 +154,6 @@ impl FollowerSender {
             missing: VecDeque::new(),
             last_writes_sent: Time(0),
             gap_news: None,
-            invalidations: Vec::new(),
             last_receipt: 0,
             touches_cursor: LogOffset(0),
             touches_sent: Time(0),

@@ -106,7 +106,7 @@ impl FollowerSender {
     }
 
     fn start(&mut self, range: Range, term: Term, from: StartFrom, copies: &Copies, log: &Log) {
-        let (resume_cursor, node) = (self.resume_cursor, self.core().node);
+        let resume_cursor = self.resume_cursor;
         self.note_gap_news(range);
         let Some(followed) = self.of_range(copies, range).filter(|one| one.term == term) else {
             return;
@@ -140,9 +140,7 @@ impl FollowerSender {
             StartFrom::Seq(seq) => (Stage::Following, seq),
             StartFrom::Nothing => unreachable!("it was dealt with"),
         };
-        // A replica keeps its copy even so, since a failover would need it.
-        let has_missed_pattern = seq < copy.swept_at && !copy.replicas.contains(&node);
-        if seq > copy.seq || copy.floor > seq || has_missed_pattern {
+        if seq > copy.seq || copy.floor > seq {
             return self.resync(range, copies);
         }
         let is_new = seq == copy.seq;

@@ -7,6 +7,7 @@ use super::stages::NotBegun;
 use crate::replication::copies::Copies;
 use crate::replication::copy::RangeCopy;
 use crate::replication::limits::{DROP_ITEMS_PER_STEP, EFFECT_BYTES_MAX, FLUSH_ITEMS_PER_BATCH};
+use crate::replication::merge::swept_names;
 use crate::replication::touches::Touches;
 use crate::replication::{Effect, Entry, EntryKind, Log, LogEntry, LogKind, Stamp, Store, Tail};
 use crate::{Bug, Range, Seq, Time};
@@ -26,6 +27,24 @@ pub(in crate::replication) struct ApplyContext<'a> {
 }
 
 impl ApplyContext<'_> {
+    /// The log gets the names too, so that a rewind can fetch them.
+    #[cold]
+    #[inline(never)]
+    fn sweep(&mut self, &Entry { range, seq, .. }: &Entry<'_>, record: &[u8]) {
+        let Some(names) = self
+            .store
+            .for_merges()
+            .and_then(|store| swept_names(range, record, store))
+        else {
+            return;
+        };
+        self.note_change(range, seq, LogKind::Swept(record));
+        for name in names {
+            self.store.delete(range, &name);
+            self.note_change(range, seq, LogKind::Changed(&name));
+        }
+    }
+
     fn note_change(&mut self, range: Range, seq: Seq, kind: LogKind<'_>) {
         let Some(copy) = self.copies.get_mut(range) else {
             return;
@@ -96,9 +115,9 @@ impl Source {
                 self.note_offered(copy);
                 is_kept
             }
-            EntryKind::Gap { .. } | EntryKind::Invalidate { .. } => {
-                return context.concerns_merge = !copy.is_late();
-            }
+            EntryKind::Gap { .. } => return context.concerns_merge = !copy.is_late(),
+            EntryKind::Sweep { .. } if !copy.is_following() => return,
+            EntryKind::Sweep { record } => return context.sweep(entry, record),
             EntryKind::Follow => {
                 copy.handle_follow();
                 true

@@ -56,6 +56,8 @@ impl Source {
                 match entry.kind {
                     // The log doesn't tell which keys the flush removed, so the copy has to be filled again.
                     LogKind::Flushed(_) => copies.begin_emptying(entry.range),
+                    // The keys that it removed have entries of their own.
+                    LogKind::Swept(_) => {}
                     LogKind::Changed(key) | LogKind::Deleted(key) | LogKind::Edited(key, ..) => {
                         if keys.insert(log, pass.cursor, entry.range, key) {
                             let (range, term) = (entry.range, copy.term);
