@@ -306,7 +306,7 @@ impl Coordinator {
         }
         let is_asleep = now.ms_since(self.now) > PAUSE_MS;
         let is_confirmed = self.resumed.is_none_or(|time| self.contact() >= Some(time));
-        if is_asleep || !is_confirmed {
+        if is_asleep || !is_confirmed || self.stepping_down_ms(now).is_some() {
             return Serving::Unconfirmed;
         }
         Serving::Decided

@@ -20,7 +20,7 @@ use super::timing::{OVERLOAD_PAUSE_DIVISOR, OVERLOAD_READY_DIVISOR, REPEAT_MS, W
 use super::{Coordinator, Event};
 use crate::decision::{Ballot, Change};
 use crate::message::{HandOver, Message};
-use crate::placement::Step;
+use crate::placement::{Capacity, Step};
 use crate::topology::{COPIES_MAX, CopyList};
 use crate::{Copies, Member, NodeId, RANGES_COUNT, Range, Term, Time, Topology};
 
@@ -177,6 +177,17 @@ impl Coordinator {
             change.removed = others.copied().collect();
             return Vec::new();
         }
+        let capacities = BTreeMap::from_iter(
+            Capacity::all_of(topology)
+                .into_iter()
+                .map(|one| (one.node, one)),
+        );
+        if shares.keys().any(|node| !capacities[node].is_stand_in) {
+            shares.retain(|node, _| !capacities[node].is_stand_in);
+        }
+        let load = |node: &NodeId, count: usize| {
+            count * usize::from(u16::MAX) / usize::from(capacities[node].weight.max(1))
+        };
         for (_, copies) in topology.ranges() {
             shares.entry(copies.primary).and_modify(|count| *count += 1);
         }
@@ -214,14 +225,16 @@ impl Coordinator {
                 let successors = copies.followers().filter(|node| shares.contains_key(node));
                 let successors =
                     successors.filter(|&node| may_hand_over && is_complete(range, node));
-                if let Some(successor) = successors.min_by_key(|node| shares[node]) {
+                if let Some(successor) = successors.min_by_key(|node| load(node, shares[node])) {
                     *shares.entry(successor).or_default() += 1;
                     hand_over(&mut copies, successor, topology.epoch().next());
                     handovers.push(range);
                 } else {
                     needed.insert(copies.primary);
                     let has_follower = copies.followers().any(|node| shares.contains_key(&node));
-                    let fewest = shares.iter().min_by_key(|(_, count)| **count);
+                    let fewest = shares
+                        .iter()
+                        .min_by_key(|&(node, &count)| load(node, count));
                     if let Some((&node, _)) = fewest.filter(|_| !has_follower)
                         && copies.learners.try_push(node).is_ok()
                     {

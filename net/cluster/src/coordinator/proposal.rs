@@ -13,6 +13,7 @@ use super::Coordinator;
 use super::timing::{
     ATTEMPT_MS, BACKOFF_MAX_MS, EPOCH_GAP_MS, JOIN_GAP_MAX_MS, JOIN_GAP_MS, OVERLOAD_RETRY_DIVISOR,
     OVERLOAD_STAGGER_DIVISOR, OVERLOAD_URGENT_DIVISOR, PROPOSAL_STAGGER_MS, RESEND_MS, SILENT_MS,
+    STEP_DOWN_MS,
 };
 use crate::Layout;
 use crate::decision::{Ballot, Change, HOLDERS_WAIT_MS, Proposer, successor};
@@ -330,11 +331,11 @@ impl Coordinator {
             self.accuse_if_dead(member, &mut reasons);
         }
         // The junior of two could not remove this node once it has stopped.
-        if self.requests.has_waited(now)
-            && reasons.accused.is_empty()
+        let must_leave = self.requests.has_waited(now)
             && !self.is_cluster_stopping()
-            && topology.members().len() > 1
-            && !topology.is_quorum(|id| id != self.me)
+            && !topology.is_quorum(|id| id != self.me);
+        let steps_down = self.stepping_down_ms(now) >= Some(STEP_DOWN_MS.start);
+        if (must_leave || steps_down) && reasons.accused.is_empty() && topology.members().len() > 1
         {
             reasons.removed.push(self.me);
         }

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::timing::{JOINER_MS, JOINERS_MAX, LEAVE_MS, REPEAT_MS, REPORT_FANOUT, RESEND_MS};
+use super::timing::{
+    JOINER_MS, JOINERS_MAX, LEAVE_MS, REPEAT_MS, REPORT_FANOUT, RESEND_MS, STEP_DOWN_MS,
+};
 use super::{Coordinator, Event, Start};
 use crate::message::{Completion, Message};
 use crate::{
@@ -30,6 +32,8 @@ pub(super) struct Requests {
     /// A member that was to stay has failed while this node was leaving.
     has_lost_successor: bool,
     are_all_leaving: bool,
+    /// Since when this node wants to be removed, in order to join again.
+    step_down_since: Option<Time>,
     leaving_since: Option<Time>,
     /// This node has left; it is telling the others so.
     is_let_go: bool,
@@ -198,6 +202,7 @@ impl Requests {
     /// This node was a member, with these copies, and is none any more.
     pub(super) fn note_stale_copies(&mut self, stale_copies: RangeSet) {
         self.own_complete.clear();
+        self.step_down_since = None;
         self.stale_copies = stale_copies;
     }
 
@@ -233,6 +238,16 @@ impl Coordinator {
                 one.id == self.me || one.is_vote_only() || requests.leaving.contains_key(&one.id)
             });
         requests.is_leaving() && are_all_leaving && !requests.has_lost_successor
+    }
+
+    /// This node is to give up its ranges even where they have no other copy. It then joins again, and its copies are merged.
+    pub fn step_down(&mut self, now: Time) {
+        self.requests.step_down_since = Some(now);
+    }
+
+    /// For how long it has been stepping down. It serves nothing meanwhile, and gives up if no decision comes.
+    pub(super) fn stepping_down_ms(&self, now: Time) -> Option<u64> {
+        Some(now.ms_since(self.requests.step_down_since?)).filter(|&ms| ms < STEP_DOWN_MS.end)
     }
 
     /// This node's memory limit has changed.

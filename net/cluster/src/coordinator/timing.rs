@@ -91,6 +91,8 @@ pub const REPORT_FANOUT: usize = 3;
 pub const JOINERS_MAX: usize = 64;
 /// Most messages that wait for the disk. More are dropped; those that need them ask again.
 pub const WAITING_MAX: usize = 64;
+/// When a node that steps down proposes that. Before, its replicas get its last writes.
+pub const STEP_DOWN_MS: std::ops::Range<u64> = 300..2_500;
 
 const _: () = assert!(PAUSE_MS < SILENT_MS);
 const _: () = assert!(REPEAT_MS < JOIN_GAP_MS);

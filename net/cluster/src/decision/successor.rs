@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::ranking::{Grade, Merit};
 use crate::Layout;
 use crate::message::Position;
+use crate::placement::Capacity;
 use crate::topology::{COPIES_MAX, CopyList, MEMBERS_MAX};
 use crate::{Copies, Epoch, FormatLevel, Member, NodeId, RANGES_COUNT, Range, RangeSet, Topology};
 
@@ -121,7 +122,7 @@ struct Candidates {
 struct Candidate {
     is_restarted: bool,
     is_vote_only: bool,
-    /// It has much less memory than the sole primary.
+    /// It is a stand-in, or has much less memory than the sole primary.
     is_small: bool,
     primaries_count: u32,
 }
@@ -137,13 +138,16 @@ impl Candidates {
             let new = change.restarted.iter().chain(&change.joiners);
             new.into_iter().any(|member| member.id == id)
         };
+        let capacities = Capacity::all_of(base);
         let candidate = |member: &Member| Candidate {
             is_restarted: is_new(member.id),
             is_vote_only: member.is_vote_only(),
-            is_small: base
-                .sole_primary()
-                .and_then(|id| base.member(id))
-                .is_some_and(|primary| member.is_smaller_than(primary)),
+            is_small: match base.sole_primary().and_then(|id| base.member(id)) {
+                Some(primary) => member.is_smaller_than(primary),
+                None => capacities
+                    .iter()
+                    .any(|one| one.node == member.id && one.is_stand_in),
+            },
             primaries_count: 0,
         };
         let mut candidates = Self {
@@ -228,6 +232,7 @@ impl Candidates {
         let best = self.members.iter().max_by_key(|&(&node, candidate)| {
             let preference = (
                 !candidate.is_vote_only,
+                !candidate.is_small,
                 node == copies.primary,
                 copies.is_complete_at(node),
             );

@@ -39,6 +39,7 @@ use crate::topology::CopyList;
 use crate::{Copies, Topology};
 use crate::{Layout, RANGES_COUNT};
 
+pub(crate) use capacity::Capacity;
 pub use shortage::Shortage;
 pub use step::{HANDOVERS_PER_STEP_MAX, LEARNERS_PER_NODE_MAX, Limits, Step, next_table};
 

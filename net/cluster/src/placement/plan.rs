@@ -16,7 +16,7 @@ use crate::{Member, Range, Topology};
 
 use super::Rank;
 use super::assignment::{Assignment, Ranks};
-use super::capacity::{copies_wanted, weights};
+use super::capacity::{Capacity, copies_wanted};
 use super::exchange::Cost;
 use super::holders::{AllHolders, Holders};
 use super::quota::Quotas;
@@ -55,7 +55,10 @@ struct Planner<'a> {
 impl<'a> Planner<'a> {
     fn new(topology: &'a Topology) -> Self {
         let members = topology.members();
-        let weights = weights(topology);
+        let (weights, primary_weights): (Vec<_>, Vec<_>) = Capacity::all_of(topology)
+            .iter()
+            .map(|one| (one.weight, one.primary_weight()))
+            .unzip();
         let copies_wanted = copies_wanted(topology);
         Self {
             members,
@@ -64,7 +67,7 @@ impl<'a> Planner<'a> {
             ring: Ring::new(members),
             copies_wanted,
             copies_quotas: Quotas::new(&weights, copies_wanted),
-            primary_quotas: Quotas::new(&weights, 1),
+            primary_quotas: Quotas::new(&primary_weights, 1),
         }
     }
 

@@ -16,7 +16,7 @@ use crate::topology::{COPIES_MAX, CopyList};
 use crate::{Copies, NodeId, Range, Topology};
 
 use super::cores::even_out;
-use super::target;
+use super::{Capacity, target};
 
 /// Most learners that a node has at a time, by default.
 pub const LEARNERS_PER_NODE_MAX: usize = 128;
@@ -106,6 +106,11 @@ fn step_to(
         table.push(next);
     }
     add_learners(&mut table, wanted, limits.learners_per_node_max);
+    if topology.layout() == Layout::Spread {
+        Capacity::all_of(topology)
+            .iter()
+            .for_each(|one| one.hold_back(topology, &mut table));
+    }
     let mut ranges = topology.ranges().zip(&table);
     let is_changed = ranges.any(|((_, copies), next)| copies != next);
     is_changed.then_some(Step { table, handovers })

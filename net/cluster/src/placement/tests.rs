@@ -532,6 +532,41 @@ fn shares_follow_the_memory_and_a_voter_gets_none() {
 }
 
 #[test]
+fn a_small_node_leads_no_range_while_its_copies_may_lack_keys() {
+    let mut cluster = Cluster::grown(3, 1);
+    let small = cluster.topology.members()[0].id;
+    let mut may_lack_keys = false;
+    // Returns its primaries and all its copies at the target.
+    let mut settle = |cluster: &mut Cluster| {
+        cluster.decide(|parts| {
+            for member in &mut parts.members {
+                member.memory_mib = Some(if member.id == small { 125 } else { 1_000 });
+            }
+        });
+        if cluster.joined_count == 3 && cluster.topology.members().len() == 3 {
+            cluster.jump();
+        }
+        let (mut moved, mut counts) = (Moved::default(), (0, 0));
+        while cluster.step(Limits::default(), || true, &mut moved) {
+            let all = || cluster.topology.ranges().map(|(_, copies)| copies);
+            counts = (
+                all().filter(|one| one.primary == small).count(),
+                all().filter(|one| one.is_held_by(small)).count(),
+            );
+            may_lack_keys = counts.1 > 400 || may_lack_keys && counts.1 > 0;
+            assert!(!may_lack_keys || counts.0 == 0, "{counts:?}");
+            assert!(moved.steps < STEPS_MAX);
+        }
+        counts
+    };
+    settle(&mut cluster);
+    cluster.lose(1);
+    assert_eq!(settle(&mut cluster), (0, 2_048));
+    cluster.join(1, 0);
+    assert!(matches!(settle(&mut cluster), (120..=121, 240..=241)));
+}
+
+#[test]
 fn a_shortage_is_counted() {
     let cluster = Cluster::founded(2, 1, 0);
     let shortage = Shortage::of(&cluster.topology);

@@ -48,8 +48,6 @@ pub(crate) struct AdminStatus {
     pub(crate) writes_given_up: u64,
     /// What other nodes took over during a drain without having it.
     pub(crate) given_up: Unsaved,
-    /// It was the sole primary when its drain began, and is no longer.
-    pub(crate) has_handed_over_all: bool,
     /// All members are leaving, so nothing can be handed over.
     pub(crate) is_cluster_stopping: bool,
 }

@@ -1,37 +1,38 @@
 //! What a node that has stopped could not hand over.
 
+use fulmar_cluster::ShardIndex;
 use fulmar_cluster::replication::Unsaved;
-use fulmar_cluster::{RANGES_COUNT, ShardIndex};
 
+use super::capacity::report_small_primaries;
 use crate::process::Process;
 use crate::shards::token::Tokens;
 
 /// Logs what was lost with this node. Returns it, unless it is nothing or the whole cluster was stopped. The cores
 /// must have ended.
 pub(crate) fn report_drain(process: &Process) -> Option<Unsaved> {
-    let status = process.cluster.as_ref()?.admin.status();
+    let shared = process.cluster.as_ref()?;
+    let status = shared.admin.status();
     if process.snapshots.is_cluster_stop() {
         return None;
     }
-    let (mut unsaved, mut bytes) = (status.given_up, 0);
+    let (mut unsaved, mut bytes, mut ranges_count) = (status.given_up, 0, 0);
     let mut tokens = Tokens::new(&process.shards);
     for shard in (0..process.config.shards).map(ShardIndex) {
         if tokens.try_take(shard)
             && let Some(replication) = tokens.shard(shard).replication()
         {
             replication.count_unsaved(None, &mut unsaved);
+            ranges_count += replication.complete_ranges().iter().count() as u64;
             let stats = tokens.shard(shard).cache().stats();
             bytes += stats.key_bytes + stats.value_bytes;
         }
     }
-    if let Some(mib) =
-        heir_memory_mib(process).filter(|&mib| mib < bytes >> 20 && status.has_handed_over_all)
-    {
-        tracing::warn!(
-            "the new primary has only {mib} MiB for {} MiB of keys, so it probably lacks some",
-            bytes >> 20
-        );
-        unsaved.ranges = RANGES_COUNT.into();
+    if let Some((view, range_bytes)) = shared.views.current().zip(bytes.checked_div(ranges_count)) {
+        unsaved.ranges = unsaved.ranges.max(report_small_primaries(
+            process,
+            view.topology(),
+            range_bytes,
+        ));
     }
     if unsaved == Unsaved::default() {
         return None;
@@ -48,18 +49,4 @@ pub(crate) fn report_drain(process: &Process) -> Option<Unsaved> {
          copy had confirmed"
     );
     Some(unsaved)
-}
-
-/// The memory of the sole primary, unless flash may hold what does not fit there.
-fn heir_memory_mib(process: &Process) -> Option<u64> {
-    let view = process
-        .cluster
-        .as_ref()?
-        .views
-        .current()
-        .filter(|_| process.flash.is_none())?;
-    view.topology()
-        .member(view.topology().sole_primary()?)?
-        .memory_mib
-        .map(u64::from)
 }

@@ -36,9 +36,6 @@ impl Control<'_> {
         status.writes_behind += writes_behind;
         if self.leaving_since.is_some() {
             status.given_up += given_up;
-            let leads = |one: &Topology| one.sole_primary() == Some(start.0);
-            status.has_handed_over_all |=
-                self.installed.as_deref().is_some_and(leads) && !leads(topology);
         } else if given_up != Unsaved::default() {
             let Unsaved { writes, ranges } = given_up;
             status.writes_given_up += writes;

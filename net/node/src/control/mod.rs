@@ -5,6 +5,7 @@
 //!     events: datagrams, messages over links, states to persist, tasks on shards, a new view
 //! ```
 
+mod capacity;
 mod core_watch;
 pub(crate) mod discovery;
 pub(crate) mod drain_report;
@@ -62,9 +63,6 @@ const QUIET_CHECK_MS: u64 = 100;
 /// How long after its time limit a leaving node stops even if tasks are still waiting for the cores.
 const LEFT_LATE_MS: u64 = 1_000;
 
-/// Placement follows a new memory limit only after this time, since operators change it node by node.
-const NEW_LIMIT_MS: u64 = 60_000;
-
 const _: () = assert!(fulmar_cluster::message::ENVELOPE_BYTES_MAX < CONTROL_BYTES_MAX);
 
 /// What the event loop must do after a turn of control.
@@ -114,6 +112,7 @@ pub(crate) struct Control<'n> {
     logged_unmerged_keys: u64,
     /// The memory limit, and since when it is so.
     memory: (usize, Time),
+    refusals: capacity::Refusals,
     /// The members know that this node has left.
     has_left: bool,
     wake_all: bool,
@@ -164,6 +163,7 @@ impl<'n> Control<'n> {
             restart: Restart::default(),
             logged_unmerged_keys: 0,
             memory: (process.budget.limit(), Time(0)),
+            refusals: capacity::Refusals::default(),
             has_left: false,
             wake_all: false,
             core_watch: CoreWatch::default(),
@@ -265,6 +265,7 @@ impl<'n> Control<'n> {
         self.follow_membership(now);
         self.follow_operators(now);
         self.follow_memory_limit(now);
+        self.step_down_if_too_small(now);
         self.find_cluster(now);
         self.follow_coordinator(now, dispatcher);
         self.check_copies(now);
@@ -317,20 +318,6 @@ impl<'n> Control<'n> {
                 .published
                 .as_ref()
                 .is_some_and(|&(at, _)| is_informed(at))
-    }
-
-    fn follow_memory_limit(&mut self, now: Time) {
-        let limit = self.process.budget.limit();
-        if limit != self.memory.0 {
-            self.memory = (limit, now);
-        } else if now.ms_since(self.memory.1) >= NEW_LIMIT_MS
-            && let Some(mib) = self
-                .shared
-                .config
-                .memory_mib(limit as u64, self.process.config.flash.is_some())
-        {
-            self.coordinator.set_memory_mib(mib);
-        }
     }
 
     fn find_cluster(&mut self, now: Time) {

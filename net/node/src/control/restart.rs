@@ -4,6 +4,7 @@ use fulmar_cluster::{Copies, FormatLevel, Range, RangeSet, Time, Topology};
 use fulmar_shard::snapshot::Occasion;
 
 use super::Control;
+use super::capacity::report_small_primaries;
 use crate::cluster::board::Work;
 use crate::config::snapshots::SnapshotConfig;
 use crate::snapshots::Restored;
@@ -12,6 +13,8 @@ use crate::snapshots::Restored;
 pub(super) struct Restart {
     /// Until the node is admitted: it has loaded a snapshot, and was a member when it stopped.
     is_restored_member: bool,
+    /// Until then too: the mean size of a range in its snapshot.
+    range_bytes: Option<u64>,
     /// When its copies were last current, and their age then. After the stop of a whole cluster they don't age.
     pub(super) current_at: Option<(Time, u64)>,
 }
@@ -24,6 +27,7 @@ impl Control<'_> {
                 ranges,
                 occasion,
                 age_ms,
+                bytes,
             }) = self.process.snapshots.take_restored()
         {
             self.restart = Restart {
@@ -31,6 +35,7 @@ impl Control<'_> {
                     .coordinator
                     .decided()
                     .is_some_and(|saved| saved.member(self.shared.own).is_some()),
+                range_bytes: bytes.checked_div(ranges.iter().count() as u64),
                 // The age of a snapshot from before a crash was judged when it was loaded.
                 current_at: (occasion == Occasion::Stop).then_some((now, age_ms)),
             };
@@ -54,6 +59,11 @@ impl Control<'_> {
         if std::mem::take(&mut self.restart.is_restored_member)
             && next.format_level() < FormatLevel::MERGES
             && (was_removed || self.is_snapshot_passed_over(next))
+        {
+            snapshots.keep_file();
+        }
+        if let Some(bytes) = self.restart.range_bytes.take()
+            && report_small_primaries(self.process, next, bytes) > 0
         {
             snapshots.keep_file();
         }

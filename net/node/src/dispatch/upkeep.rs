@@ -73,6 +73,9 @@ impl<'n> Dispatcher<'n> {
                 self.counters()
                     .lacks_room
                     .set(replication.lacks_room().into());
+                self.counters()
+                    .refused_merges
+                    .set(replication.counts().refused_merges);
                 let is_frozen = self.process.is_frozen(self.now());
                 tokens.shard(self.own).set_frozen(is_frozen, self.now());
             }

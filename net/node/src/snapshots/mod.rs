@@ -80,11 +80,12 @@ pub(crate) struct State {
     pub(super) stats: Persistence,
 }
 
-/// The copies that were loaded, and their snapshot's occasion and age.
+/// The copies that were loaded, and their snapshot's occasion, age and size.
 pub(crate) struct Restored {
     pub(crate) ranges: RangeSet,
     pub(crate) occasion: Occasion,
     pub(crate) age_ms: u64,
+    pub(crate) bytes: u64,
 }
 
 impl State {

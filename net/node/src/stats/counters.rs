@@ -28,6 +28,8 @@ pub(crate) struct Counters {
     /// The merges that its shard has yet to send, and the keys that their primaries have not taken.
     pub(crate) merges: Counter,
     pub(crate) unmerged_keys: Counter,
+    /// How often its shard had no room for a late key that may not be evicted.
+    pub(crate) refused_merges: Counter,
     pub(crate) buffers_exhausted: Counter,
     pub(crate) accepts_failed: Counter,
     pub(crate) delayed_commands: Counter,

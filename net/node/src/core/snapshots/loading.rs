@@ -262,6 +262,7 @@ impl Reader {
                     ranges,
                     occasion: summary.occasion,
                     age_ms,
+                    bytes: self.load.contents.bytes_count(),
                 }),
                 true,
             );

@@ -1,0 +1,72 @@
+"""Two large nodes and a small one, while the large ones are away."""
+
+import contextlib
+import os
+import signal
+
+from checks import check
+from cluster import Cluster
+from harness import require, wait_until
+from keeping.nodes import ONCE
+from redis_py import equal
+from returning.setup import LAYOUTS, kept_file, write
+
+KEYS_COUNT = 9_000
+
+
+@contextlib.contextmanager
+def filled_cluster(context, **flags):
+    """The first node can hold about half of the keys."""
+    with Cluster(context, 3, start=False, rebuild_delay=1, **flags) as cluster:
+        small = cluster.nodes[0]
+        small.flags["max_memory"] = "24MiB"
+        for node in cluster.nodes:
+            node.flags["snapshot_dir"] = f"{node.directory}/snapshots"
+            node.start()
+        cluster.wait_ready()
+        cluster.wait_still(small, 1)
+        write(small, (("SET", number, os.urandom(4_000)) for number in range(KEYS_COUNT)), replicas=1)
+        yield cluster
+
+
+@check(timeout=120, **ONCE)
+def what_a_stand_in_evicts_is_not_lost(context):
+    with filled_cluster(context) as cluster:
+        small, large, _ = cluster.nodes
+        large.terminate()
+        wait_until(lambda: int(small.info("stats")["evicted_keys"]) > 3_000, 30, "it stands in", 0.1)
+        large.start()
+        cluster.wait_ready()
+        cluster.wait_still(small, 1)
+        equal(small.call("DBSIZE"), KEYS_COUNT, "keys")
+        cluster.verify()
+
+
+@check(timeout=120, **ONCE)
+def a_drain_onto_a_small_node_reports_the_loss(context):
+    for layout in LAYOUTS:
+        with filled_cluster(context, layout=layout) as cluster:
+            _, first, last = cluster.nodes
+            first.terminate()
+            last.signal(signal.SIGTERM)
+            require(last.server.wait(60) != 0, f"the drain exits with 0 in {layout}")
+            last.start()
+            cluster.wait_ready(owners=1)
+            require(kept_file(last), f"its file is overwritten in {layout}")
+
+
+@check(timeout=180, **ONCE)
+def a_small_node_steps_down_for_keys_that_it_cannot_hold(context):
+    for layout in LAYOUTS:
+        with filled_cluster(context, layout=layout, eviction="noeviction") as cluster:
+            small, *large = cluster.nodes
+            for node in large:
+                node.call("SAVE", timeout=30)
+                node.kill()
+                wait_until(lambda: len(small.status()["members"]) == len(cluster.live()), 20, "it is removed", 0.1)
+            write(small, [("DEL", *range(1_000)), ("SET", "new", 1)])
+            for node in large:
+                node.start()
+            cluster.wait_ready(60)
+            equal(small.call("MGET", 0, "new"), [None, b"1"], "the later writes")
+            equal(small.call("DBSIZE"), KEYS_COUNT - 1_000 + 1, f"keys in {layout}")
