@@ -32,14 +32,12 @@ pub(super) fn holders(topology: &Topology) -> Ranks {
         |node: Rank| &topology.members()[usize::from(node)],
         copies_wanted(topology),
     );
-    let is_eligible = |node| {
-        let larger = topology
-            .members()
-            .iter()
-            .filter(|other| member(node).is_smaller_than(other));
-        should_hold(member(node), topology) && larger.count() < wanted
-    };
     while chosen.len() < wanted {
+        let others = || {
+            (0..)
+                .zip(&counts)
+                .filter(|&(node, _)| !chosen.contains(&node) && should_hold(member(node), topology))
+        };
         let merit = |&(node, counts): &(Rank, &Counts)| {
             let has_own_zone = !chosen.iter().any(|&other| zones.are_mates(node, other));
             let primaries = if chosen.is_empty() {
@@ -56,20 +54,10 @@ pub(super) fn holders(topology: &Topology) -> Ranks {
                 Reverse(node),
             )
         };
-        let others = (0..)
-            .zip(&counts)
-            .filter(|(node, _)| !chosen.contains(node) && is_eligible(*node));
-        chosen.extend(others.max_by_key(merit).map(|(node, _)| node));
+        let largest = others().filter(|&(node, _)| {
+            !others().any(|(other, _)| member(node).is_smaller_than(member(other)))
+        });
+        chosen.extend(largest.max_by_key(merit).map(|(node, _)| node));
     }
-    let is_large = |&node: &Rank| {
-        !chosen
-            .iter()
-            .any(|&other| member(node).is_smaller_than(member(other)))
-    };
-    let primary = chosen
-        .iter()
-        .position(is_large)
-        .expect("one is the largest");
-    chosen.swap(0, primary);
     chosen
 }
