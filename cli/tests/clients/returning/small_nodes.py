@@ -1,4 +1,4 @@
-"""Two large nodes and a small one, while the large ones are away."""
+"""Small nodes, while the large ones are away."""
 
 import contextlib
 import os
@@ -9,7 +9,7 @@ from cluster import Cluster
 from harness import require, wait_until
 from keeping.nodes import ONCE
 from redis_py import equal
-from returning.setup import LAYOUTS, kept_file, write
+from returning.setup import LAYOUTS, kept_file, saving_cluster, write
 
 KEYS_COUNT = 9_000
 
@@ -70,3 +70,19 @@ def a_small_node_steps_down_for_keys_that_it_cannot_hold(context):
             cluster.wait_ready(60)
             equal(small.call("MGET", 0, "new"), [None, b"1"], "the later writes")
             equal(small.call("DBSIZE"), KEYS_COUNT - 1_000 + 1, f"keys in {layout}")
+
+
+@check(timeout=120, **ONCE)
+def a_large_node_brings_back_what_its_replica_had_no_room_for(context):
+    with saving_cluster(context, 3, layout="whole", eviction="noeviction", max_memory="24MiB") as cluster:
+        large = cluster.nodes[0]
+        large.terminate()
+        large.flags["max_memory"] = "128MiB"
+        large.start()
+        cluster.wait_ready()
+        wait_until(lambda: cluster.owners() == [large], 20, "the large node leads", 0.1)
+        write(large, [*(("SET", number, os.urandom(4_000)) for number in range(KEYS_COUNT)), ("SAVE",)])
+        large.kill()
+        wait_until(lambda: cluster.owners() != [large], 20, "its replica takes over", 0.1)
+        large.start()
+        wait_until(lambda: large.call("DBSIZE") == KEYS_COUNT, 60, "all keys are back", 0.2)

@@ -52,6 +52,7 @@ pub(super) struct Reasons {
     accused: Vec<Accused>,
     pub(super) removed: Vec<NodeId>,
     pub(super) restarted: Vec<Member>,
+    too_small: Option<Member>,
     joiners: Vec<Member>,
     is_stale: bool,
     is_healing: bool,
@@ -232,6 +233,7 @@ impl Coordinator {
             }
             let change = Change {
                 removed: reasons.removed,
+                too_small: reasons.too_small,
                 restored,
                 stopped: self.stopped(),
                 restarted: reasons.restarted,
@@ -338,6 +340,7 @@ impl Coordinator {
         if (must_leave || steps_down) && reasons.accused.is_empty() && topology.members().len() > 1
         {
             reasons.removed.push(self.me);
+            reasons.too_small = steps_down.then(|| self.config.member.clone());
         }
         let joiners = self.requests.joiners(now);
         let new = joiners.filter(|joiner| topology.member(joiner.id).is_none());

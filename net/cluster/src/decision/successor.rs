@@ -15,6 +15,8 @@ use crate::{Copies, Epoch, FormatLevel, Member, NodeId, RANGES_COUNT, Range, Ran
 pub struct Change {
     /// Members that are dropped.
     pub removed: Vec<NodeId>,
+    /// One of them has no room for its ranges. Only larger members take them over, whatever copies the others have.
+    pub too_small: Option<Member>,
     /// Members that were started again. They become the last in seniority, and their copies are filled again.
     pub restarted: Vec<Member>,
     /// The ranges that restarted members and joiners have from before.
@@ -124,6 +126,8 @@ struct Candidate {
     is_vote_only: bool,
     /// It is a stand-in, or has much less memory than the sole primary.
     is_small: bool,
+    /// It is larger than [`Change::too_small`].
+    has_room: bool,
     primaries_count: u32,
 }
 
@@ -148,6 +152,10 @@ impl Candidates {
                     .iter()
                     .any(|one| one.node == member.id && one.is_stand_in),
             },
+            has_room: change
+                .too_small
+                .as_ref()
+                .is_none_or(|one| one.is_smaller_than(member)),
             primaries_count: 0,
         };
         let mut candidates = Self {
@@ -237,6 +245,7 @@ impl Candidates {
                 copies.is_complete_at(node),
             );
             (
+                candidate.has_room,
                 self.merit(node, range, copies),
                 preference,
                 Reverse((candidate.primaries_count, node)),
@@ -264,6 +273,7 @@ impl Candidates {
                     .for_each(|(sum, value)| *sum += u128::from(value));
             }
             (
+                candidate.has_room,
                 sums,
                 !candidate.is_vote_only,
                 !candidate.is_small,

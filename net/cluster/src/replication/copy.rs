@@ -51,6 +51,8 @@ pub(super) struct RangeCopy {
     pub(super) announced: Seq,
     /// The log has all its changes after this.
     pub(super) floor: Seq,
+    /// Until it has reached this write, it lacks keys for which there was no room.
+    lacks_room_until: Seq,
     /// Entries of the range before this place in the log are from an earlier life of the copy.
     pub(super) log_start: LogOffset,
     /// Entries before this place may be writes that a rewind has undone. They only say which keys to send.
@@ -142,6 +144,7 @@ impl RangeCopy {
             head: Seq(0),
             announced: Seq(0),
             floor: Seq(0),
+            lacks_room_until: Seq(0),
             log_start: LogOffset(0),
             rewound_at: LogOffset(0),
             rewound_to: None,
@@ -267,6 +270,7 @@ impl RangeCopy {
         (self.freshness, self.is_restored) = (Freshness::Current, false);
         (self.history, self.gaps) = (History::default(), Gaps::default());
         (self.seq, self.head, self.floor) = (Seq(0), Seq(0), Seq(0));
+        self.lacks_room_until = Seq(0);
         (self.announced, self.rewound_to) = (Seq(0), None);
     }
 

@@ -184,7 +184,7 @@ impl Replication {
                 copy.is_restored && self.is_snapshot_final && had_last_term,
             );
             let has_all = is_complete
-                && (!copy.is_stale() && !copy.is_late()
+                && (copy.has_kept_up()
                     || is_final && last.is_some_and(|last| last.primary == own.core.node));
             self.counts.rolled_back_ranges += u64::from(if is_complete {
                 !has_all && !is_final

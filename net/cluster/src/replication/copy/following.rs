@@ -206,9 +206,10 @@ impl RangeCopy {
         true
     }
 
-    /// An item had no room. If a full sync is interrupted now it must begin again, since the next session does not
+    /// An item of the write `seq` had no room. If a full sync is interrupted now it must begin again, since the next session does not
     /// know which items are missing.
-    pub(in crate::replication) fn forbid_resuming_sync(&mut self) {
+    pub(in crate::replication) fn note_lack_of_room(&mut self, seq: Seq) {
+        self.lacks_room_until = seq;
         if let Completeness::Filling(sync) = &mut self.completeness {
             *sync = NO_SYNC;
         }

@@ -17,6 +17,11 @@ impl RangeCopy {
             || self.assignment == Assignment::None
     }
 
+    /// Whether a failover to it loses no more than the writes that were on their way.
+    pub(in crate::replication) fn has_kept_up(&self) -> bool {
+        !self.is_stale() && !self.is_late() && self.seq >= self.lacks_room_until
+    }
+
     /// Its last write of a decided primary.
     pub(in crate::replication) fn point(&self) -> Point {
         let position = self.position_by(|fork| !fork.is_branch);

@@ -254,7 +254,7 @@ impl Source {
             self.missing
                 .note_lost(entry.range, entry.term, key, context.now);
             if let Some(copy) = context.copies.get_mut(entry.range) {
-                copy.forbid_resuming_sync();
+                copy.note_lack_of_room(entry.seq);
             }
         } else {
             self.missing.note_arrived(key, context.now);
