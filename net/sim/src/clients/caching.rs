@@ -15,7 +15,6 @@ pub(super) async fn read_and_keep(client: &mut Client) -> Option<()> {
     let machine = client.any_machine()?;
     let mut connection = client.connect_to(machine, Port::Resp)?;
     let mode = pick(&mut client.rng, &["NOLOOP", "BCAST", "OPTIN"]);
-    connection.is_broadcast = mode == "BCAST";
     let replies = connection
         .pipeline(&[
             command!["HELLO", "3"],

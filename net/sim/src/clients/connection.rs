@@ -42,7 +42,7 @@ pub(crate) struct Connection {
     /// How long its commands are meant to block.
     pub(super) blocks_us: u64,
     /// Its client caches with BCAST.
-    pub(super) is_broadcast: bool,
+    is_broadcast: bool,
     /// Pushes of RESP3 that came between the replies.
     pub(super) pushes: Vec<Reply>,
 }
@@ -96,6 +96,7 @@ impl Connection {
         let (mut bytes, now) = (Vec::new(), self.scene.kernel.now());
         for command in commands {
             tracing::debug!("{} <- {}", self.machine, describe(command));
+            self.is_broadcast |= command.iter().any(|word| word == b"BCAST");
             let start = bytes.len();
             match self.port {
                 Port::Http => http::encode(command, &mut bytes),
