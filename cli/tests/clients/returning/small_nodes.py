@@ -7,7 +7,7 @@ import signal
 from checks import check
 from cluster import Cluster
 from harness import require, wait_until
-from keeping.nodes import ONCE
+from keeping.nodes import ONCE, start_with_snapshots
 from redis_py import equal
 from returning.setup import LAYOUTS, kept_file, saving_cluster, write
 
@@ -86,3 +86,19 @@ def a_large_node_brings_back_what_its_replica_had_no_room_for(context):
         wait_until(lambda: cluster.owners() != [large], 20, "its replica takes over", 0.1)
         large.start()
         wait_until(lambda: large.call("DBSIZE") == KEYS_COUNT, 60, "all keys are back", 0.2)
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def what_is_deleted_at_a_full_small_node_stays_gone(context):
+    with Cluster(context, 2, start=False, layout="whole", eviction="noeviction", drain_timeout=6) as cluster:
+        large, small = cluster.nodes
+        small.flags["max_memory"] = "24MiB"
+        start_with_snapshots(cluster)
+        keys = [f"key:{number}" for number in range(8_000)]
+        write(large, (("SET", key, os.urandom(4_000)) for key in keys))
+        large.signal(signal.SIGTERM)
+        large.server.wait(60)
+        write(small, [("DEBUG", "SLEEP", 2), ("DEL", *keys[:100])])
+        large.start()
+        cluster.wait_ready(60, copies=0)
+        equal([small.call("EXISTS", *keys[:100]), small.call("DBSIZE")], [0, len(keys) - 100], "deleted keys, and all")

@@ -91,6 +91,10 @@ impl Replication {
             let keys = KeyChange::decode_all(records).filter(|one| one.scope == Scope::Key);
             for change in keys.flat_map(|one| after_swaps(one, swapped)) {
                 if let Some(name) = store.name_of(change.database, change.text) {
+                    // Never a cached value, not even with a TTL. Its name would only crowd real deletions out of a gap.
+                    if !store.may_evict(range, &name, Some(1)) {
+                        continue;
+                    }
                     self.drop_cached(range, &name, store, now);
                 }
                 // A late copy must not bring the old value either.
