@@ -521,7 +521,14 @@ fn shares_follow_the_memory_and_a_voter_gets_none() {
                 .count()
         };
         assert!(primaries(large).abs_diff(primaries(similar)) <= 1);
-        assert!(primaries(large).abs_diff(4 * primaries(small)) <= 4);
+        match replicas_wanted {
+            3 => assert_eq!(
+                primaries(small),
+                0,
+                "with a copy of each range it is a stand-in"
+            ),
+            _ => assert!(primaries(large).abs_diff(4 * primaries(small)) <= 4),
+        }
         assert!(
             !topology
                 .ranges()
