@@ -4,7 +4,7 @@ use fulmar_engine::Eviction;
 use fulmar_node::Port;
 
 use super::{Client, command, spell};
-use crate::checkers::shares::{TENANT, check_write};
+use crate::checkers::shares::{TENANT, changing_part, check_write};
 use crate::kernel::MS;
 use crate::plan::{Setup, pick};
 
@@ -52,12 +52,7 @@ pub(super) async fn write_within_minimum(client: &mut Client) -> Option<()> {
 /// Half of the tenant's keys get a share of their own and lose it again, and so do other clients' keys.
 pub(super) async fn change_rules(client: &mut Client) -> Option<()> {
     let (mut connection, setup) = (client.connect(Port::Resp)?, client.scene.setup.clone());
-    // A node that is full of keys that stay has no memory for another minimum.
-    let part = if setup.is_memory_full && !setup.eviction.may_lose(false) {
-        ""
-    } else {
-        "b"
-    };
+    let part = changing_part(&setup);
     while client.pause().await {
         let others = format!(
             "SET others PREFIX {}",

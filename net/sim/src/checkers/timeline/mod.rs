@@ -123,7 +123,7 @@ impl Timeline {
                 .any(|period| period.failed_over.contains(Range::of(&item.key))),
         };
         let is_allowed = (self.setup.is_memory_full || has_reason)
-            && self.setup.eviction.may_lose(item.has_deadline);
+            && super::shares::may_lose(&item, &self.setup);
         require(is_allowed, || {
             format!("{} was evicted", item.key.escape_ascii())
         })?;
