@@ -205,8 +205,9 @@ fn items_that_are_read_survive_a_scan_with_s3_fifo() {
         requests.extend(frame(&[b"GET", b"read"]));
         replies.extend_from_slice(b"+OK\r\n");
         replies.extend(bulk(&value));
+        // All are of one size, since a size that is no longer written loses its last page with all that is in it.
         for number in 0..20_000 {
-            requests.extend(set(&format!("scanned:{number}")));
+            requests.extend(set(&format!("{number:04x}")));
             replies.extend_from_slice(b"+OK\r\n");
         }
         requests.extend(frame(&[b"EXISTS", b"read"]));
