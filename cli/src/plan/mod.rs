@@ -12,6 +12,9 @@ use crate::settings::LayoutName;
 use crate::size::Size;
 use model::{Limit, Load, Plan, Usage};
 
+/// With fewer primaries for each core, one more or less makes a large difference.
+const RANGES_PER_CORE_MIN: u64 = 2;
+
 /// Reads `100000`, `100k` or `1.5M`, as loadgen does.
 fn parse_rate(text: &str) -> Result<f64, String> {
     let (number, factor) = match text.as_bytes().last() {
@@ -202,6 +205,14 @@ fn write_report(load: &Load, plan: &Plan, out: &mut String) -> std::fmt::Result 
         megabits(one.membership_bits)
     })?;
     row("network, in all", &|one| percent(one.network_share))?;
+    if plan.whole.primaries.0 < RANGES_PER_CORE_MIN * load.node_cores {
+        writeln!(
+            out,
+            "\nA node leads only {} ranges, too few to spread evenly over {} cores: each range is served by one\n\
+         core. Fewer nodes with more memory, or nodes with fewer cores, would waste less.",
+            plan.whole.primaries.0, load.node_cores
+        )?;
+    }
     writeln!(
         out,
         "\nThe plan uses 95 % of the memory, and half of each core and of the network. It does not cover\n\
@@ -261,6 +272,20 @@ mod tests {
         assert!(text.contains(" nodes; what decides is memory\n"), "{text}");
         assert!(text.contains("\nitems      946969697 of "), "{text}");
         assert!(text.lines().all(|line| line.len() <= 100), "{text}");
+    }
+
+    #[test]
+    fn it_says_when_ranges_are_too_few_for_the_cores() {
+        for (cores, is_said) in [(8, false), (64, true)] {
+            let words =
+                format!("plan --data 1TB --rps 100000 --value-size 1KiB --node-cores {cores}");
+            let load = Line::try_parse_from(words.split(' '))
+                .expect("a command line")
+                .arguments
+                .load();
+            let text = report(&load, &load.plan().expect("possible"));
+            assert_eq!(text.contains("too few to spread"), is_said, "{text}");
+        }
     }
 
     #[test]
