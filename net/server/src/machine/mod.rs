@@ -27,8 +27,10 @@ const DESCRIPTORS_RESERVED: u64 = 128;
 const DESCRIPTORS_OF_PROCESS: u64 = 20;
 /// Descriptors of a core, for listeners, and for rings or timers and events.
 const DESCRIPTORS_PER_CORE: u64 = 12;
-/// Descriptors of a core for links to and from 50 other nodes, one per purpose.
-const DESCRIPTORS_FOR_LINKS: u64 = 2 * 3 * 50;
+/// Descriptors of a core for its links to and from another node, one per purpose.
+const DESCRIPTORS_PER_PEER: u64 = 2 * 3;
+/// If descriptors are short, clients leave enough for so many other nodes.
+const USUAL_PEERS_COUNT: u64 = 50;
 
 /// The resources that this process may use.
 #[derive(Clone, Debug, PartialEq)]
@@ -146,12 +148,16 @@ pub(crate) fn check_descriptors(cores: u16) -> Result<(), StartError> {
 /// Raises the limit of open files, as far as allowed, for `clients_max` clients and these cores. Returns how
 /// many clients are possible.
 pub(crate) fn raise_descriptors(clients_max: usize, cores: u16, is_clustered: bool) -> usize {
-    let links = u64::from(is_clustered) * DESCRIPTORS_FOR_LINKS;
-    let reserved = DESCRIPTORS_RESERVED + u64::from(cores) * (DESCRIPTORS_PER_CORE + links);
+    let needed_with = |peers_count| {
+        DESCRIPTORS_RESERVED
+            + u64::from(cores)
+                * (DESCRIPTORS_PER_CORE
+                    + u64::from(is_clustered) * peers_count * DESCRIPTORS_PER_PEER)
+    };
     let limit = getrlimit(Resource::Nofile);
     // If the limit is low, the links to other nodes must not use all of it.
-    let reserved = reserved.min(limit.maximum.unwrap_or(u64::MAX) / 2);
-    let wanted = clients_max as u64 + reserved;
+    let reserved = needed_with(USUAL_PEERS_COUNT).min(limit.maximum.unwrap_or(u64::MAX) / 2);
+    let wanted = clients_max as u64 + needed_with(fulmar_cluster::topology::MEMBERS_MAX as u64);
     if limit.current.is_none_or(|current| current >= wanted) {
         return clients_max;
     }
