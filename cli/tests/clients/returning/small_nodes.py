@@ -63,7 +63,7 @@ def a_small_node_steps_down_for_keys_that_it_cannot_hold(context):
             for node in large:
                 node.call("SAVE", timeout=30)
                 node.kill()
-                wait_until(lambda: len(small.status()["members"]) == len(cluster.live()), 20, "it is removed", 0.1)
+                wait_until(lambda small=small: len(small.status()["members"]) == len(cluster.live()), 20, "it is removed", 0.1)
             write(small, [("DEL", *range(1_000)), ("SET", "new", 1)])
             for node in large:
                 node.start()
