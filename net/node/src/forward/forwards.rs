@@ -59,6 +59,8 @@ const RETRY_MS_MIN: u64 = 20;
 const RETRY_MS_MAX: u64 = 50;
 /// The most allocations of finished commands that are kept for later ones.
 const SPARE_MAX: usize = 1_024;
+/// For each place. So many time-outs in a row take longer than a silent link lasts.
+const ABANDONED_MAX: usize = 32;
 
 /// Identifies a forwarded command. An id is reused only after its slot was used 2^16 times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -194,6 +196,8 @@ pub(crate) struct Filled {
 #[derive(Debug, Default)]
 struct Place {
     generation: u16,
+    /// The generations of its last commands that were given up. Their replies may still come, so these are skipped.
+    abandoned: Vec<u16>,
     /// That of the ids of its writes.
     slot: Option<NonZeroU64>,
     forward: Option<Box<Forward>>,
@@ -460,6 +464,9 @@ impl Forwards {
         });
         let place = &mut self.places[usize::from(index)];
         place.generation = place.generation.wrapping_add(1);
+        while place.abandoned.contains(&place.generation) {
+            place.generation = place.generation.wrapping_add(1);
+        }
         place.id(index.into())
     }
 
@@ -488,6 +495,14 @@ impl Forwards {
     fn get(&mut self, id: RequestId) -> Option<&mut Place> {
         let place = self.places.get_mut(id.index())?;
         (u32::from(place.generation) == id.0 >> 16 && place.forward.is_some()).then_some(place)
+    }
+
+    /// Takes a command whose reply may be on its way.
+    fn abandon(&mut self, id: RequestId) -> Option<Box<Forward>> {
+        let place = self.get(id)?;
+        place.abandoned.truncate(ABANDONED_MAX - 1);
+        place.abandoned.insert(0, place.generation);
+        self.take(id)
     }
 
     fn take(&mut self, id: RequestId) -> Option<Box<Forward>> {
@@ -599,13 +614,13 @@ impl Forwards {
 
     /// Gives up the reply to a read, for which there is no memory here or at its node.
     pub(crate) fn drop_reply(&mut self, id: RequestId) {
-        if let Some(forward) = self.take(id) {
+        if let Some(forward) = self.abandon(id) {
             self.refuse(&forward, &CommandError::OutOfMemory);
         }
     }
 
     fn fail_at(&mut self, id: RequestId) {
-        if let Some(forward) = self.take(id) {
+        if let Some(forward) = self.abandon(id) {
             self.fail(&forward, Failure::Unknown);
         }
     }
@@ -736,7 +751,7 @@ impl Forwards {
                 continue;
             }
             let id = place.id(index);
-            if let Some(mut forward) = self.take(id) {
+            if let Some(mut forward) = self.abandon(id) {
                 forward.reply.clear();
                 if let Some(write_id) = forward
                     .write_id

@@ -513,3 +513,18 @@ fn commands_for_a_stalled_node_leave_room_to_keep_accepted_ones() {
         assert!(forwards.has_room_to_keep());
     }
 }
+
+#[test]
+fn a_late_reply_answers_no_later_command() {
+    let mut forwards = Forwards::new(1_000_000, 0);
+    let late = insert(&mut forwards, forward(0, true));
+    forwards.fail_at(late);
+    for _ in 0..=u16::MAX {
+        let id = insert(&mut forwards, forward(1, true));
+        assert_ne!(id, late);
+        forwards
+            .handle_reply(id, b"+OK\r\n", true)
+            .expect("it is the first");
+        forwards.take_filled();
+    }
+}
