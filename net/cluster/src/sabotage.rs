@@ -73,6 +73,10 @@ pub enum Bug {
     IgnoresLateCopies,
     /// A cut-off standby makes itself the primary.
     LeadsWithoutData,
+    /// A command on several shards is not split and stands in no queue: it must find them all free at one moment.
+    ReservesNoShards,
+    /// The parts of a split command don't notice other commands on their keys.
+    IgnoresIntents,
 }
 
 thread_local! {

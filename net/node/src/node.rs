@@ -162,7 +162,7 @@ impl Node {
 
     /// Takes a shard's token, unless a core has it. No core can use the shard until the result is dropped.
     pub fn take_shard(&self, index: ShardIndex) -> Option<TakenShard<'_>> {
-        let mut tokens = Tokens::new(&self.process.shards);
+        let mut tokens = Tokens::of_guest(&self.process.shards);
         tokens
             .try_take(index)
             .then_some(TakenShard { tokens, index })

@@ -21,6 +21,7 @@ mod engine_access;
 mod field_expiry;
 mod flash;
 mod hot_keys;
+mod intents;
 mod key_events;
 mod keyspace;
 mod listed_keys;
@@ -60,6 +61,7 @@ pub use fulmar_engine::{
     Freshness, Item, ItemValue as StringValue, Key, Progress, Put, Text, Time, Version,
 };
 pub use hot_keys::{HotKey, gap as hot_key_sample_gap};
+pub use intents::IntentOwner;
 pub use key_events::{KeyEvent, KeyEventClasses};
 pub use keyspace::{
     Builder, ElementWriter, Entry, Head, KeyList, Keyspace, LongRead, RangeCursor, SCAN_COUNT_MAX,

@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use fulmar_cluster::coordinator::timing::REPEAT_MS;
 use fulmar_cluster::{Range, RangeSet, Topology};
 use fulmar_engine::{Cache, Database, Lease, Time};
 
@@ -22,6 +23,11 @@ const GRACE_MS: u64 = 2;
 
 /// Nor for this long after something has waited for all locks to end.
 const DRAIN_MS: u64 = 20;
+
+/// Nor for this long after a hand-over has found long commands at work. It is tried again before.
+const HAND_OVER_MS: u64 = 2 * REPEAT_MS;
+/// They count as at work for this long after the last, since the replicas must get its writes too.
+const AT_WORK_MS: u64 = 5_000;
 
 /// What one long command, or its transaction, has of one shard.
 #[derive(Default)]
@@ -62,6 +68,9 @@ pub(crate) struct Locks {
     /// One for each core with commands that wait.
     waiting_cores: Vec<Arc<Waiter>>,
     closed_until_ms: u64,
+    at_work_until_ms: u64,
+    /// The ranges that a hand-over waits for, and until when.
+    hand_over: Option<(Box<RangeSet>, u64)>,
     /// The engine's time before the last owner has set it back.
     true_time_ms: u64,
 }
@@ -75,6 +84,13 @@ impl Locks {
 
     pub(crate) fn has_range(&self, range: Range) -> bool {
         self.taken.iter().any(|one| one.ranges.contains(range))
+    }
+
+    /// Lets no long command begin before these ranges are handed over.
+    pub(crate) fn make_way_for(&mut self, ranges: &RangeSet, now: Now) {
+        if self.is_active() || now.time.0 < self.at_work_until_ms {
+            self.hand_over = Some((Box::new(ranges.clone()), now.time.0 + HAND_OVER_MS));
+        }
     }
 
     fn index_of(&self, owner: u64) -> usize {
@@ -136,7 +152,12 @@ impl Shard {
 
     /// False while a long command should let those go first who have waited for others.
     pub fn takes_locks(&self, now: Now) -> bool {
-        now.time.0 >= self.consumers.locks.closed_until_ms
+        let is_here = |range| self.replication().is_some_and(|one| one.is_primary(range));
+        let locks = &self.consumers.locks;
+        now.time.0 >= locks.closed_until_ms
+            && !locks.hand_over.as_ref().is_some_and(|(ranges, until_ms)| {
+                now.time.0 < *until_ms && ranges.iter().any(is_here)
+            })
     }
 
     /// Gives `owner` keys that nobody has locked.
@@ -246,6 +267,7 @@ impl Shard {
         self.restore_time();
         let locks = &mut self.consumers.locks;
         locks.taken.swap_remove(locks.index_of(owner));
+        locks.at_work_until_ms = now.time.0 + AT_WORK_MS;
         for core in locks.waiting_cores.drain(..) {
             locks.closed_until_ms = locks.closed_until_ms.max(now.time.0 + GRACE_MS);
             core.ring();

@@ -204,6 +204,7 @@ impl Shard {
     pub fn pause_writes(&mut self, ranges: impl Iterator<Item = Range>, now: Now) {
         self.writes_paused_since = now.time;
         ranges.for_each(|range| self.paused_writes.insert(range));
+        self.consumers.locks.make_way_for(&self.paused_writes, now);
     }
 
     /// Whether a paused range can be handed over: its successor has all writes, and no transaction has reserved it.
@@ -214,6 +215,7 @@ impl Shard {
             && (self.replication()).is_some_and(|one| one.is_caught_up(range, successor));
         if is_ready && self.paused_writes.contains(range) {
             self.paused_reads.insert(range);
+            self.consumers.intents.abort_reads();
         }
         is_ready
     }
@@ -377,6 +379,7 @@ impl Shard {
         self.charge_receipts();
         self.charge_merges();
         self.pass_turns(now);
+        self.consumers.intents.tick();
         self.consumers.refresh();
         self.hot_keys.advance(now.time);
         self.keep_hot_keys_plain();

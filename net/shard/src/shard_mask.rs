@@ -84,6 +84,12 @@ impl ShardMask {
     }
 }
 
+impl From<ShardIndex> for ShardMask {
+    fn from(shard: ShardIndex) -> Self {
+        Self::from_iter([shard])
+    }
+}
+
 impl FromIterator<ShardIndex> for ShardMask {
     fn from_iter<I: IntoIterator<Item = ShardIndex>>(shards: I) -> Self {
         let mut mask = Self::EMPTY;

@@ -32,7 +32,7 @@ impl<'v, 'n> NodeHandle<'v, 'n> {
     pub(crate) fn change_shards(&mut self, mut change: impl FnMut(&mut Shard)) {
         let process = self.process();
         for shard in (0..process.config.shards).map(ShardIndex) {
-            let mut other = Tokens::new(&process.shards);
+            let mut other = Tokens::of_guest(&process.shards);
             let held = self.tokens.as_deref_mut().filter(|held| held.holds(shard));
             if let Some(tokens) = held.or_else(|| other.take_soon(shard).then_some(&mut other)) {
                 change(tokens.shard(shard));

@@ -52,7 +52,7 @@ impl Process {
             .parameters
             .iter()
             .for_each(|change| self.change(change));
-        let mut tokens = Tokens::new(&self.shards);
+        let mut tokens = Tokens::of_guest(&self.shards);
         for shard in (0..self.config.shards).map(ShardIndex) {
             if tokens.try_take(shard) {
                 self.key_events.listen(tokens.shard(shard));
@@ -120,6 +120,9 @@ impl NodeHandle<'_, '_> {
                     if let Some(tokens) = &mut self.tokens {
                         for shard in (0..process.config.shards).map(ShardIndex) {
                             if tokens.try_take(shard) {
+                                tokens
+                                    .shard(shard)
+                                    .settle_intents(None, &process.placement());
                                 tokens.shard(shard).set_eviction(eviction);
                             }
                         }

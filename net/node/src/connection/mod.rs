@@ -25,8 +25,8 @@ use crate::client::service::Service;
 use crate::dispatch::Dispatcher;
 use crate::forward::forwards::Redirection;
 use crate::host::{ConnectionId, Delivery, Descriptor, Socket};
-use crate::script::Contender;
 use crate::session::{Served, Session, Stop};
+use crate::shards::contenders::Contender;
 use crate::wire::output::{OUTPUT_BYTES_MAX, Output};
 use crate::wire::pool::Pool;
 use crate::wire::replies::Replies;
@@ -272,7 +272,13 @@ impl Connection {
         match stop {
             Stop::Again => return Progress::Again,
             Stop::Wait => {}
-            Stop::Close => self.phase = Phase::Finishing,
+            Stop::Close => {
+                self.phase = Phase::Finishing;
+                // Its job may have had its only wake-up.
+                if self.session.is_gathering() {
+                    return Progress::Again;
+                }
+            }
             Stop::NeedInput if self.has_remote_closed => self.phase = Phase::Finishing,
             Stop::NeedInput => {}
         }
@@ -479,9 +485,12 @@ impl Connection {
         self.session.greet(&mut self.output, dispatcher);
     }
 
-    /// Closes the connection if its client's user was deleted.
+    /// Closes the connection if its client's user was deleted. A transaction that has done so itself still gets its reply.
     pub(crate) fn renew_user(&mut self, dispatcher: &Dispatcher<'_>) {
-        if (self.session.client_mut()).is_some_and(|client| !client.renew(dispatcher)) {
+        let is_replying = self.output.pending_count() > 0;
+        if (self.session.client_mut()).is_some_and(|client| {
+            !(client.renew(dispatcher) || client.state.is_closing && is_replying)
+        }) {
             self.abort();
         }
     }
@@ -660,7 +669,7 @@ impl Connection {
     /// Releases all its resources and closes the socket.
     pub(crate) fn close(mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
         self.session.close(self.id, dispatcher);
-        (dispatcher.scripts.priority).leave(Contender::Connection(self.id));
+        dispatcher.contenders.leave(Contender::Connection(self.id));
         if let Some(client) = self.session.client_mut() {
             client.transit.set(0, &dispatcher.process().budget);
         }

@@ -16,7 +16,7 @@ pub(crate) fn report_drain(process: &Process) -> Option<Unsaved> {
         return None;
     }
     let (mut unsaved, mut bytes, mut ranges_count) = (status.given_up, 0, 0);
-    let mut tokens = Tokens::new(&process.shards);
+    let mut tokens = Tokens::of_guest(&process.shards);
     for shard in (0..process.config.shards).map(ShardIndex) {
         if tokens.try_take(shard)
             && let Some(replication) = tokens.shard(shard).replication()

@@ -227,7 +227,7 @@ impl Control<'_> {
         );
         drop(board);
         // The next topology would wait for a long script, and until then nobody would serve what was handed over.
-        let has_long_script = || Tokens::new(&self.process.shards).scripted_count() > 0;
+        let has_long_script = || Tokens::of_guest(&self.process.shards).scripted_count() > 0;
         for (ballot, ranges) in ready.into_iter().filter(|_| !has_long_script()) {
             self.coordinator.handle_writes_paused(now, ballot, &ranges);
         }

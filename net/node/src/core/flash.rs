@@ -30,7 +30,7 @@ impl<B: Backend> Core<'_, B> {
         self.wake_readers();
         let (own, mut tokens) = (
             self.dispatcher.own_shard(),
-            Tokens::new(&self.process.shards),
+            Tokens::of_guest(&self.process.shards),
         );
         if tokens.try_take(own) {
             tokens.shard(own).trim_flash();

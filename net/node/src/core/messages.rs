@@ -19,6 +19,7 @@ const BATCH_ROUNDS_PER_TURN: usize = 16;
 impl<B: Backend> Core<'_, B> {
     /// Called in the middle of a turn, so that cores don't wait for each other's turns to end.
     pub(super) fn serve_other_cores(&mut self) {
+        self.check_signal();
         if self.handle.has_messages() {
             self.handle_messages();
         }
@@ -32,8 +33,8 @@ impl<B: Backend> Core<'_, B> {
     /// continue.
     pub(super) fn execute_batched(&mut self) {
         for _ in 0..BATCH_ROUNDS_PER_TURN {
-            let ready_count = self.ready.len();
-            while let Some(batch) = self.dispatcher.execute_batched() {
+            let (ready_count, shards) = (self.ready.len(), &mut (0..self.process.config.shards));
+            while let Some(batch) = self.dispatcher.execute_batched(shards) {
                 self.handle_replies(batch);
             }
             if self.ready.len() == ready_count {
@@ -91,7 +92,7 @@ impl<B: Backend> Core<'_, B> {
         }
     }
 
-    fn handle_replies(&mut self, mut batch: Batch) {
+    fn handle_replies(&mut self, mut batch: Box<Batch>) {
         let mut filled = Vec::with_capacity(batch.len());
         if batch.is_returned {
             self.dispatcher.keep_returned(&batch);

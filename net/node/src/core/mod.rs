@@ -18,6 +18,7 @@ mod messages;
 mod moves;
 mod pushes;
 mod remote_replies;
+mod signals;
 mod snapshots;
 mod spread;
 mod ticks;
@@ -45,6 +46,7 @@ use crate::process::Process;
 use crate::process::core_handle::CoreHandle;
 use crate::request::{Ended, resume_long_command};
 use crate::session::prefetch_single_commands;
+use crate::shards::contenders::Contender;
 use crate::shards::message::Batch;
 use crate::wire::pool::Pool;
 use crate::wire::replies::Replies;
@@ -130,7 +132,7 @@ pub struct Core<'n, B> {
     /// Cores to wake.
     doorbells: Vec<u32>,
     /// Batches of other cores that wait for this core's token.
-    backlog: VecDeque<Batch>,
+    backlog: VecDeque<Box<Batch>>,
     expiry_pacer: ExpiryPacer,
     /// Only on the first core: moves memory between the shards.
     balancer: Option<Balancer>,
@@ -260,16 +262,17 @@ impl<'n, B: Backend> Core<'n, B> {
             || match self.control {
                 Some(_) => self.has_control_work(),
                 None => {
-                    self.dispatcher.can_execute(&self.backlog)
+                    let has_chores = self.dispatcher.can_execute(&self.backlog)
                         || self.expiry_pacer.budget(self.dispatcher.now().time.0) > 0
                         || self.snapshots.pace == Pace::Now
-                        || self.dispatcher.compression.is_due
-                        || self.dispatcher.has_work()
+                        || self.dispatcher.compression.is_due;
+                    has_chores && !self.dispatcher.is_lent() || self.dispatcher.has_work()
                 }
             };
         debug_assert!(self.sendable.is_empty(), "a turn sends all its replies");
+        self.wake_signalled();
         self.handle.set_in_kernel(true);
-        let goes_on = busy || !self.handle.fall_asleep();
+        let goes_on = busy || !self.dispatcher.signal.fall_asleep() || !self.handle.fall_asleep();
         if goes_on { Pause::Poll } else { Pause::Sleep }
     }
 
@@ -281,6 +284,7 @@ impl<'n, B: Backend> Core<'n, B> {
         // Input is taken before the clock is read, so that a stall is noticed before the commands that came during it.
         self.network.completions(&mut self.completions);
         self.dispatcher.start_turn();
+        self.check_signal();
         self.handle_completions();
         if self.control.is_some() {
             return self.finish_control_turn();
@@ -294,19 +298,12 @@ impl<'n, B: Backend> Core<'n, B> {
         if self.handle.has_messages() {
             self.handle_messages();
         }
-        if self.dispatcher.has_returned_batches() {
-            self.execute_returned();
-        }
-        self.resume_long_command();
+        self.resume_long_command(None);
         self.serve_woken();
         self.rearm_starved();
-        self.reclaim_expired();
-        if self.dispatcher.compression.is_due {
-            self.dispatcher.compress();
-        }
         self.pool.shrink();
-        self.drive_snapshots();
-        self.drive_cluster();
+        self.check_signal();
+        self.do_chores();
         self.dispatcher.flush(&mut self.doorbells);
         self.report_drained();
         self.deliver_pushes();
@@ -315,9 +312,21 @@ impl<'n, B: Backend> Core<'n, B> {
         }
         self.ring_doorbells();
         self.tend_memory();
-        (self.dispatcher.scripts.priority).end_turn(self.dispatcher.now().time);
         self.arm_timer();
         self.send_all();
+    }
+
+    #[inline]
+    fn do_chores(&mut self) {
+        if self.dispatcher.has_returned_batches() {
+            self.execute_returned();
+        }
+        self.reclaim_expired();
+        if self.dispatcher.compression.is_due {
+            self.dispatcher.compress();
+        }
+        self.drive_snapshots();
+        self.drive_cluster();
     }
 
     fn handle_completions(&mut self) {
@@ -516,6 +525,7 @@ impl<'n, B: Backend> Core<'n, B> {
                 break;
             };
             self.serve_again(id);
+            self.check_signal();
             if self.dispatcher.is_slice_over() {
                 break;
             }
@@ -536,14 +546,14 @@ impl<'n, B: Backend> Core<'n, B> {
         }
     }
 
-    fn resume_long_command(&mut self) {
+    fn resume_long_command(&mut self, called: Option<Contender>) {
         let load = (!self.sendable.is_empty(), !self.ready.is_empty());
         let Some(Ended {
             origin,
             reply,
             writes,
             us,
-        }) = resume_long_command(&mut self.dispatcher, load, |id| {
+        }) = resume_long_command(&mut self.dispatcher, called, load, |id| {
             self.connections.get_mut(id)?.client_mut()
         })
         else {

@@ -51,7 +51,7 @@ impl<B: Backend> Core<'_, B> {
         }
     }
 
-    fn wake_now(&mut self, id: ConnectionId, ticket: u64) {
+    pub(super) fn wake_now(&mut self, id: ConnectionId, ticket: u64) {
         if let Some(connection) = self.connections.get_mut(id) {
             connection.note_woken(ticket);
             self.serve_now(id);

@@ -29,18 +29,25 @@ use crate::wire::replies::Replies;
 
 /// With this many commands in batches, they are executed before the end of the turn.
 const BATCHED_MAX: usize = 128;
+/// What a core keeps of used batches, however many cores there are.
+const SPARE_BYTES_MAX: usize = 1 << 20;
 
 /// Batches that are neither executed nor sent yet.
 pub(super) struct Outboxes {
     by_core: Vec<Outbox>,
     /// The number of commands in them.
     batched: usize,
-    spare: Vec<Batch>,
+    #[expect(
+        clippy::vec_box,
+        reason = "they travel in boxes, which keeps the inboxes small"
+    )]
+    spare: Vec<Box<Batch>>,
+    spare_bytes: usize,
 }
 
 /// The batch for one core, and how many more can be sent to it.
 struct Outbox {
-    batch: Option<Batch>,
+    batch: Option<Box<Batch>>,
     credits: usize,
     /// That core has returned a batch, so it gets none until all those commands are executed.
     is_closed: bool,
@@ -62,6 +69,7 @@ impl Outboxes {
             by_core: (0..cores_count).map(|_| outbox()).collect(),
             batched: 0,
             spare: Vec::new(),
+            spare_bytes: 0,
         }
     }
 
@@ -89,6 +97,9 @@ impl Outboxes {
 impl<'n> Dispatcher<'n> {
     /// Sends the batches for which there are credits. Adds the cores that must be woken to `doorbells`.
     pub(crate) fn flush(&mut self, doorbells: &mut Vec<u32>) {
+        if self.outboxes.batched == 0 {
+            return;
+        }
         for (index, outbox) in self.outboxes.by_core.iter_mut().enumerate() {
             if outbox.credits == 0 || outbox.is_closed {
                 self.returned.need_turn |=
@@ -113,12 +124,15 @@ impl<'n> Dispatcher<'n> {
         self.outboxes.batched >= BATCHED_MAX
     }
 
-    /// Executes the batch for one of the other shards, if there is one that its own core does not use now.
-    pub(crate) fn execute_batched(&mut self) -> Option<Batch> {
+    /// Executes the batch for the next of these shards, if there is one that its own core does not use now.
+    pub(crate) fn execute_batched(
+        &mut self,
+        shards: &mut std::ops::Range<u16>,
+    ) -> Option<Box<Batch>> {
         if self.outboxes.batched == 0 {
             return None;
         }
-        for shard in (0..self.process.config.shards).map(ShardIndex) {
+        for shard in shards.map(ShardIndex) {
             let outbox = &mut self.outboxes.by_core[shard.index()];
             // It must not overtake a batch that was sent before.
             let may_borrow = outbox.batch.is_some()
@@ -131,7 +145,7 @@ impl<'n> Dispatcher<'n> {
             };
             batch.is_returned = outbox.is_closed;
             let count = batch.remaining().len();
-            let mut tokens = Tokens::new(&self.process.shards);
+            let mut tokens = self.tokens();
             while !batch.is_returned
                 && tokens.try_take(shard)
                 && self.execute_some(&mut batch, &mut tokens)
@@ -173,10 +187,12 @@ impl<'n> Dispatcher<'n> {
         let core = self.own.index();
         let outbox = &mut self.outboxes.by_core[shard.index()];
         let batch = outbox.batch.get_or_insert_with(|| {
-            self.outboxes
+            let spare = self
+                .outboxes
                 .spare
                 .pop()
-                .unwrap_or_else(|| Batch::new(core))
+                .inspect(|batch| self.outboxes.spare_bytes -= batch.heap_bytes());
+            spare.unwrap_or_else(|| Box::new(Batch::new(core)))
         });
         batch.home = shard.index();
         if batch.is_full() {
@@ -202,7 +218,7 @@ impl<'n> Dispatcher<'n> {
     /// to wait, it stays in `backlog` with all later ones of its sender.
     pub(crate) fn execute_batches(
         &mut self,
-        backlog: &mut VecDeque<Batch>,
+        backlog: &mut VecDeque<Box<Batch>>,
         count: usize,
         doorbells: &mut Vec<u32>,
     ) {
@@ -215,7 +231,7 @@ impl<'n> Dispatcher<'n> {
             {
                 place += 1;
             }
-            let mut tokens = Tokens::new(&self.process.shards);
+            let mut tokens = self.tokens();
             let Some(batch) = backlog.get_mut(place) else {
                 return;
             };
@@ -224,7 +240,7 @@ impl<'n> Dispatcher<'n> {
                 self.own.index(),
                 "a batch goes to its shard's core"
             );
-            if !tokens.try_take(self.own) {
+            if !self.take_for_chore(self.own, &mut tokens) {
                 if !tokens.is_blocked(self.own) {
                     return;
                 }
@@ -309,7 +325,7 @@ impl<'n> Dispatcher<'n> {
 
     /// Whether some sender's first batch can go on.
     #[inline]
-    pub(crate) fn can_execute(&self, backlog: &VecDeque<Batch>) -> bool {
+    pub(crate) fn can_execute(&self, backlog: &VecDeque<Box<Batch>>) -> bool {
         let waits = |sender| {
             backlog.iter().any(|batch| {
                 batch.sender == sender && (batch.waits_for_key || self.postpones(batch))
@@ -377,7 +393,7 @@ impl<'n> Dispatcher<'n> {
     }
 
     /// Takes a batch back after its replies have been read.
-    pub(crate) fn take_back(&mut self, batch: Batch) {
+    pub(crate) fn take_back(&mut self, batch: Box<Batch>) {
         debug_assert_eq!(
             batch.sender,
             self.own.index(),
@@ -388,7 +404,10 @@ impl<'n> Dispatcher<'n> {
             "it has taken a credit"
         );
         self.outboxes.by_core[batch.home].credits += 1;
-        self.outboxes.spare.push(batch);
+        if self.outboxes.spare_bytes < SPARE_BYTES_MAX {
+            self.outboxes.spare_bytes += batch.heap_bytes();
+            self.outboxes.spare.push(batch);
+        }
     }
 }
 

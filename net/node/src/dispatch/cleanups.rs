@@ -8,6 +8,7 @@ use fulmar_shard::{Leased, Now, StagedChain, Waiter, WatchToken};
 
 use crate::client::registry::Registration;
 use crate::process::Process;
+use crate::shards::contenders::{Contender, Contenders};
 use crate::shards::token::Tokens;
 
 /// The most subscriptions that are ended at a time, which takes some tenths of a millisecond.
@@ -38,6 +39,8 @@ pub(crate) struct Cleanups<'n> {
     waiting: VecDeque<Cleanup>,
     /// Clients that have disconnected but still have subscriptions.
     subscribers: Vec<Registration>,
+    /// Some need the next turn. The others wait for their shards.
+    pub(super) has_news: bool,
 }
 
 impl<'n> Cleanups<'n> {
@@ -46,27 +49,24 @@ impl<'n> Cleanups<'n> {
             process,
             waiting: VecDeque::new(),
             subscribers: Vec::new(),
+            has_news: false,
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.subscribers.is_empty()
-    }
-
-    fn add(&mut self, cleanup: Cleanup) {
-        self.waiting.push_back(cleanup);
+    fn add(&mut self, cleanups: impl IntoIterator<Item = Cleanup>) {
+        self.waiting.extend(cleanups);
+        self.has_news |= !self.waiting.is_empty();
     }
 
     /// Frees streamed values that were not stored.
     pub(crate) fn free(&mut self, chains: &mut Vec<Option<StagedChain>>) {
-        self.waiting
-            .extend(chains.drain(..).flatten().map(Cleanup::FreeChain));
+        self.add(chains.drain(..).flatten().map(Cleanup::FreeChain));
     }
 
     /// Drops a waiter. If it was woken for an element that it leaves, the next one gets its turn.
     pub(crate) fn end_waiter(&mut self, waiter: Arc<Waiter>) {
         if waiter.is_woken() {
-            self.waiting.extend(
+            self.add(
                 (0..self.process.config.shards).map(|shard| Cleanup::PassTurns(ShardIndex(shard))),
             );
         }
@@ -74,10 +74,8 @@ impl<'n> Cleanups<'n> {
 
     /// Gives back what a transaction has in shards.
     pub(crate) fn end_transaction(&mut self, left: fulmar_commands::Leftovers) {
-        self.waiting
-            .extend(left.chains.into_iter().map(Cleanup::FreeChain));
-        self.waiting
-            .extend(left.tokens.into_iter().map(Cleanup::Unwatch));
+        self.add(left.chains.into_iter().map(Cleanup::FreeChain));
+        self.add(left.tokens.into_iter().map(Cleanup::Unwatch));
     }
 
     /// Ends the subscriptions of a client that has disconnected. Very many are ended in several steps.
@@ -85,27 +83,29 @@ impl<'n> Cleanups<'n> {
         let pubsub = &self.process.pubsub;
         if !pubsub.end_subscriptions(client, SUBSCRIPTIONS_MAX) {
             self.subscribers.push(Registration::clone(client));
+            self.has_news = true;
         }
     }
 
     /// Returns leases to their shards, now or as soon as their tokens are free.
     pub(crate) fn release(&mut self, leases: impl Iterator<Item = Leased>) {
         for leased in leases {
-            let mut tokens = Tokens::new(&self.process.shards);
+            let mut tokens = Tokens::of_guest(&self.process.shards);
             if tokens.try_take(leased.shard) {
                 tokens.shard(leased.shard).release(leased.lease);
             } else {
-                self.add(Cleanup::Release(leased));
+                self.add([Cleanup::Release(leased)]);
             }
         }
     }
 
     /// Releases all that is possible now.
-    pub(super) fn resume(&mut self, now: Now) {
+    pub(super) fn resume(&mut self, contenders: &Contenders<'_>, now: Now) {
         if let Some(client) = self.subscribers.pop() {
             self.end_subscriptions(&client);
         }
-        let mut tokens = Tokens::new(&self.process.shards);
+        let mut tokens = Tokens::of_guest(&self.process.shards);
+        self.has_news = !self.subscribers.is_empty();
         for _ in 0..self.waiting.len() {
             let Some(cleanup) = self.waiting.pop_front() else {
                 break;
@@ -115,6 +115,7 @@ impl<'n> Cleanups<'n> {
                 // A tick passes turns, too, so these don't pile up behind a long script.
                 if !matches!(cleanup, Cleanup::PassTurns(_)) || tokens.scripted_count() == 0 {
                     self.waiting.push_back(cleanup);
+                    contenders.wait(Contender::Chores, &index.into(), false);
                 }
                 continue;
             }

@@ -9,7 +9,6 @@ use super::Dispatcher;
 use super::time_slice::SLICE_US;
 use super::waits::Wake;
 use crate::host::ConnectionId;
-use crate::shards::token::Tokens;
 
 /// An idle core looks for requests after this time, or after one string.
 const IDLE_SLICE_US: u64 = 20;
@@ -23,9 +22,6 @@ const THOROUGH_DIVISOR: u64 = 8;
 const QUIET_US: u64 = 500;
 /// The longest sleep after which thorough steps catch up.
 const SLEEP_US: u64 = 3_000;
-/// While commands wait for several shards, all cores compress in the same one of so many periods.
-const PERIOD_US: u64 = 128;
-const PERIODS_COUNT: u64 = 4;
 
 /// Times are in microseconds.
 #[derive(Default)]
@@ -102,18 +98,13 @@ impl Dispatcher<'_> {
     #[cold]
     pub(crate) fn compress(&mut self) {
         let (process, now) = (self.process, self.now());
-        let mut tokens = Tokens::new(&process.shards);
-        if process.is_contended(now)
-            && !(process.host.clock_us() / PERIOD_US).is_multiple_of(PERIODS_COUNT)
-        {
-            return;
-        }
+        let mut tokens = self.tokens();
         self.compression.is_due = false;
         if !self.may_compress() {
             return;
-        } else if !tokens.try_take(self.own) {
-            self.compression.waiting_since = None;
-            return self.wait(Wake::Compression, ConnectionId::NOBODY);
+        } else if !self.take_for_chore(self.own, &mut tokens) {
+            (self.compression.waiting_since, self.compression.is_due) = (None, true);
+            return;
         }
         let shard = tokens.shard(self.own);
         let (demand, stats, start) = (

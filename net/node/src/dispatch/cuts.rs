@@ -43,7 +43,9 @@ impl Dispatcher<'_> {
             self.note_written(LEADER);
         }
         // No cut ends before such a script does, and that may be never.
-        if (0..self.process.config.shards).any(|one| own.is_blocked(ShardIndex(one))) {
+        if own.scripted_count() > 0
+            && (0..self.process.config.shards).any(|one| own.is_blocked(ShardIndex(one)))
+        {
             pressure.awaited.clear();
         }
         pressure
@@ -95,7 +97,7 @@ impl Dispatcher<'_> {
             .map(ShardIndex)
             .filter(|&shard| cuts.is_open_at(shard))
         {
-            let mut tokens = Tokens::new(&self.process.shards);
+            let mut tokens = self.tokens();
             match self.may_use(shard) && tokens.try_take(shard) {
                 true => self.close_cut(&mut tokens),
                 false => self.note_written(shard),

@@ -10,6 +10,7 @@ use super::Dispatcher;
 use super::fiber::Fiber;
 use super::halt::{Attempt, Event};
 use super::held_shards::HeldShards;
+use super::prepare::Command;
 use super::waits::Wake;
 use crate::flash::Waiting;
 use crate::host::ConnectionId;
@@ -82,9 +83,9 @@ impl<'n> Dispatcher<'n> {
 
     /// The same for commands that are executed together on the held shards.
     #[inline(never)]
-    pub(crate) fn await_strings<'k>(
+    pub(super) fn await_strings(
         &mut self,
-        commands: &[(&'static CommandSpec, impl AsRef<[&'k [u8]]>)],
+        commands: &[Command<'_>],
         database: Database,
         tokens: &mut Tokens<'n>,
     ) -> Attempt {
@@ -99,7 +100,7 @@ impl<'n> Dispatcher<'n> {
             let keys = databases.clone().flat_map(|number| {
                 read_keys(
                     spec,
-                    args.as_ref(),
+                    args,
                     (Database(number), &self.placement),
                     self.process,
                 )

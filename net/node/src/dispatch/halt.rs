@@ -7,7 +7,9 @@ use fulmar_shard::Denial;
 /// What a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// The next turn, in which a token may be free. A long script ends the wait with BUSY.
+    /// Its call in the queues of its shards. A long script ends the wait with BUSY.
+    Shard,
+    /// The next turn.
     Turn,
     /// The next turn as well, since it has taken one of several steps.
     Step,

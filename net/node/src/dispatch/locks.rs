@@ -1,12 +1,13 @@
-//! The keys that a long command has locked in its shards, and how other commands wait for them.
+//! The keys that a long command has locked in its shards.
 
 use fulmar_cluster::Range;
-use fulmar_commands::table::{CommandId, CommandSpec, Scope};
+use fulmar_commands::table::{CommandSpec, Scope};
 use fulmar_shard::{KeyLock, Now, Resumption, ShardMask};
 
 use super::Dispatcher;
 use super::fiber::Fiber;
 use super::halt::{Attempt, Event};
+use crate::shards::contenders::Contender;
 use crate::shards::token::Tokens;
 
 /// The locks of one command or transaction.
@@ -30,12 +31,22 @@ impl Locked {
         tokens.for_each(|shard| shard.end_locked_command(self.owner));
     }
 
-    /// `None` if one of the tokens is taken.
-    pub(crate) fn resume(&self, tokens: &mut Tokens<'_>, now: Now) -> Option<Resumption> {
-        tokens.try_take_all(self.shards.iter()).then_some(())?;
+    pub(crate) fn contender(&self) -> Contender {
+        Contender::LongCommand(self.owner)
+    }
+
+    /// `None` if it has to wait for its shards.
+    pub(crate) fn resume<'n>(
+        &self,
+        tokens: &mut Tokens<'n>,
+        dispatcher: &Dispatcher<'n>,
+    ) -> Option<Resumption> {
+        dispatcher
+            .take_all(&self.shards, self.contender(), tokens)
+            .ok()?;
         self.shards
             .iter()
-            .map(|shard| tokens.shard(shard).resume(self.owner, now))
+            .map(|shard| tokens.shard(shard).resume(self.owner, dispatcher.now()))
             .max()
     }
 
@@ -86,49 +97,6 @@ impl Dispatcher<'_> {
             );
         });
         Some(locked)
-    }
-
-    /// Waits while a long command has a key that this command may use in one of the held `shards`.
-    #[inline(never)]
-    pub(crate) fn await_locks(
-        &self,
-        spec: &'static CommandSpec,
-        args: &[&[u8]],
-        shards: &ShardMask,
-        tokens: &mut Tokens<'_>,
-    ) -> Attempt {
-        let may_use_any = match spec.scope {
-            Scope::Connection => return Ok(()),
-            Scope::Keys => {
-                spec.has_other_keys(args)
-                    || spec.id == const { CommandId::named("cluster|delstep") }
-            }
-            Scope::AllShards => spec.is_write(),
-            Scope::Script => !self.scripts.uses_only_declared_keys(spec, args),
-        };
-        let mut is_locked = |shard, key| {
-            tokens.holds(shard)
-                && tokens
-                    .shard(shard)
-                    .is_locked(key, &self.own_waiter, self.now())
-        };
-        let must_wait = match may_use_any {
-            true => {
-                shards
-                    .iter()
-                    .filter(|&shard| is_locked(shard, None))
-                    .count()
-                    > 0
-            }
-            false => spec
-                .keys_in(args)
-                .any(|key| is_locked(self.placement.shard_of(key), Some(key))),
-        };
-        if must_wait {
-            Err(Event::Lock.into())
-        } else {
-            Ok(())
-        }
     }
 
     /// Waits until another long command may begin on the held `shards`.

@@ -22,7 +22,8 @@ use crate::cluster::map::endpoint::Endpoint;
 use crate::host::Clocks;
 use crate::process::Process;
 use crate::push::tracking::TrackingClient;
-use crate::shards::token::Hold;
+use crate::shards::contenders::{Contender, Contenders};
+use crate::shards::latches::Hold;
 use crate::shards::token::Tokens;
 use crate::wire::pending::Pending;
 use crate::wire::replies::Replies;
@@ -75,7 +76,7 @@ pub(crate) struct LongCommand<'n> {
     pub(crate) reply: Replies,
     pub(crate) rest: Option<Box<RestOfQueue>>,
     pub(crate) receipt: Option<Box<DueReceipt>>,
-    /// Until then a script runs only if its core is not loaded, and a command leaves its shards to other cores.
+    /// Until then a script runs only if its core is not loaded.
     pub(crate) rests_until_us: u64,
 }
 
@@ -112,6 +113,19 @@ impl<'n> LongCommand<'n> {
         }
     }
 
+    /// As what it waits for shards, if it ever does.
+    fn contender(&self) -> Option<Contender> {
+        match &self.present {
+            Rest::Script(script) => script.permit.as_ref().map(|_| Contender::RoamingScript),
+            Rest::Handler(_) => self.locked.as_ref().map(Locked::contender),
+        }
+    }
+
+    fn is_waiting(&self, contenders: &Contenders<'_>) -> bool {
+        self.contender()
+            .is_some_and(|one| contenders.is_waiting(one))
+    }
+
     pub(crate) fn update_charge(&mut self) {
         let queue_bytes = self
             .rest
@@ -135,6 +149,9 @@ impl<'n> Dispatcher<'n> {
                     &mut long.tokens,
                 ),
             };
+        }
+        if long.locked.is_none() {
+            long.tokens.set_hold(Hold::Long);
         }
         long.update_charge();
         self.suspend_long(long);
@@ -203,8 +220,10 @@ impl<'n> LongCommands<'n> {
         self.queue.len() < LONG_COMMANDS_MAX
     }
 
-    pub(crate) fn have_work(&self) -> bool {
-        !self.queue.is_empty() && !self.are_resting
+    pub(crate) fn have_work(&self, contenders: &Contenders<'_>) -> bool {
+        !self.queue.is_empty()
+            && !self.are_resting
+            && !self.queue.iter().all(|long| long.is_waiting(contenders))
     }
 
     /// Adds one whose time slice has just ended.
@@ -219,6 +238,23 @@ impl<'n> LongCommands<'n> {
         self.queue.push_back(long);
     }
 
+    /// The one whose shards are free for it. It runs for as long as it has waited.
+    pub(crate) fn take_called(
+        &mut self,
+        called: Contender,
+        clocks: &dyn Clocks,
+    ) -> Option<(LongCommand<'n>, u64)> {
+        let place = self
+            .queue
+            .iter()
+            .position(|long| long.contender() == Some(called))?;
+        let waited_us = clocks.clock_us().saturating_sub(self.suspended_us);
+        Some((
+            self.queue.remove(place)?,
+            waited_us.clamp(SLICE_US_MIN, SLICE_US_MAX),
+        ))
+    }
+
     /// The one that is to run now, and for how many microseconds.
     ///
     /// A core without other work gives the shortest slices, so that new requests hardly wait. A busy one gives
@@ -228,8 +264,9 @@ impl<'n> LongCommands<'n> {
         &mut self,
         (has_replies, has_waiters): (bool, bool),
         process: &Process,
+        contenders: &Contenders<'_>,
     ) -> Option<(LongCommand<'n>, u64)> {
-        if self.queue.is_empty() {
+        if self.queue.is_empty() || self.queue.iter().all(|long| long.is_waiting(contenders)) {
             return None;
         }
         let now_us = process.host.clock_us();
@@ -245,7 +282,8 @@ impl<'n> LongCommands<'n> {
                 && script.elapsed_us(process) < RESTING_US_MAX
                 && script.ending(process).is_none()
         };
-        let place = (self.queue.iter()).position(|long| !(may_rest && rests(long)));
+        let place = (self.queue.iter())
+            .position(|long| !(may_rest && rests(long) || long.is_waiting(contenders)));
         if std::mem::replace(&mut self.are_resting, place.is_none()) {
             // A rest earns no longer slice.
             self.suspended_us = now_us;

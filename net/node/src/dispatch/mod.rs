@@ -3,8 +3,8 @@
 //! ```text
 //! one shard, token free:   take the token, execute, continue                 (borrow)
 //! another core's, taken or in use: reserve the reply's place, add the command to that core's batch
-//! own shard lent:          the connection tries again next turn
-//! several shards:          take all tokens or none; if none, try again next turn
+//! own shard lent:          the connection queues for it
+//! several shards:          take all tokens or none; if none, queue for all. Simple commands are split instead
 //! ```
 //!
 //! Batches are executed by this core or by the shard's own; see `batches`.
@@ -24,7 +24,10 @@ pub(crate) mod held_shards;
 mod locks;
 pub(crate) mod long_commands;
 mod memory;
+mod parts;
+pub(crate) mod prepare;
 mod publisher;
+mod queueing;
 pub(crate) mod receipts;
 mod replicas;
 pub(crate) mod returned;
@@ -39,25 +42,27 @@ mod wakeups;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use fulmar_cluster::replication::WriteId;
 use fulmar_cluster::{self as cluster, ShardIndex};
 use fulmar_commands::execute;
-use fulmar_commands::table::{CommandId, CommandSpec, Flags, Scope};
+use fulmar_commands::table::{CommandId, CommandSpec, Flags};
 use fulmar_engine::{Database, Key, ShareSet};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_shard::{
-    Access, Bug, Now, Outcome, Placement, ScanPart, Shard, ShardMask, ShardSet, Single,
-    StagedChain, Waiter, Writes,
+    Access, Bug, Now, Outcome, Placement, ScanPart, Shard, ShardSet, Single, StagedChain, Waiter,
+    Writes,
 };
 
 use self::batches::Outboxes;
 pub(crate) use self::cleanups::Cleanups;
 use self::halt::{Attempt, Event};
-use self::held_shards::{HeldShards, serves};
+use self::held_shards::HeldShards;
 pub(crate) use self::long_commands::{CommandOrigin, LongCommand, LongCommands, RestOfQueue};
 pub(crate) use self::memory::Memory;
+use self::prepare::Ready;
 use self::publisher::Publisher;
 pub(crate) use self::replicas::HeldReply;
 use self::shard_work::ShardWorker;
@@ -69,13 +74,14 @@ use crate::cluster::map::endpoint::Endpoint;
 use crate::cluster::view::View;
 use crate::config::Dispatch;
 use crate::flash::DiskQueue;
-use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::clock::TurnClock;
 use crate::host::{ConnectionId, Host};
 use crate::process::Process;
 use crate::process::core_handle::CoreHandle;
-use crate::script::{Contender, CoreScripts};
+use crate::script::CoreScripts;
+use crate::shards::contenders::Contenders;
+use crate::shards::latches::{Signal, Taker};
 use crate::shards::message::Request;
 use crate::shards::token::Tokens;
 use crate::stats::counters::Counters;
@@ -149,6 +155,14 @@ pub(crate) struct Dispatcher<'n> {
     /// The key of the input that is being received, if that has been routed already.
     pub(crate) prefetched: Option<Prefetched>,
     pub(crate) scripts: Rc<CoreScripts<'n>>,
+    pub(crate) contenders: Rc<Contenders<'n>>,
+    pub(crate) signal: Signal<'n>,
+    /// Its chores wait for its own shard.
+    is_lent: Cell<bool>,
+    /// Its shard has missed a tick for that reason.
+    is_tick_due: bool,
+    /// What the parts of its clients' split commands have copied.
+    pub(crate) split_reply_bytes: Arc<AtomicUsize>,
     outboxes: Outboxes,
     returned: returned::Returned,
     pub(crate) cleanups: Cleanups<'n>,
@@ -177,7 +191,8 @@ pub(crate) struct Dispatcher<'n> {
 impl<'n> Dispatcher<'n> {
     pub(crate) fn new(process: &'n Process, index: usize) -> Self {
         let own = ShardIndex(u16::try_from(index).expect("at most 1,024 shards"));
-        let config = &process.config;
+        let (config, latches) = (&process.config, &process.shards.latches);
+        let contenders = Rc::new(Contenders::new(latches, Taker::core(own)));
         Self {
             process,
             own,
@@ -186,14 +201,19 @@ impl<'n> Dispatcher<'n> {
             worker: ShardWorker::default(),
             rests_until_ms: 0,
             held_replies: Vec::new(),
-            placement: Placement {
-                homes: &process.homes,
-                hasher: process.hasher,
-                range_of: config.range_of(),
-            },
+            placement: process.placement(),
             prefetched: None,
             clock: TurnClock::new(&*process.host),
-            scripts: Rc::new(CoreScripts::new(&process.scripts, &*process.host)),
+            scripts: Rc::new(CoreScripts::new(
+                &process.scripts,
+                &*process.host,
+                Rc::clone(&contenders),
+            )),
+            contenders,
+            signal: latches.receiver(Taker::core(own)),
+            is_lent: Cell::new(false),
+            is_tick_due: false,
+            split_reply_bytes: Arc::default(),
             outboxes: Outboxes::new(process.cores.len()),
             returned: returned::Returned::default(),
             cleanups: Cleanups::new(process),
@@ -315,8 +335,8 @@ impl<'n> Dispatcher<'n> {
             self.handle.counters.turn_at.set(self.clock.now().time.0);
             nodes.start_turn(self.clock.now().cluster_time());
         }
-        if !self.cleanups.is_empty() {
-            self.cleanups.resume(self.now());
+        if self.cleanups.has_news {
+            self.cleanups.resume(&self.contenders, self.now());
         }
     }
 
@@ -329,10 +349,9 @@ impl<'n> Dispatcher<'n> {
 
     /// Whether something must be tried again in the next turn.
     pub(crate) fn has_work(&self) -> bool {
-        !self.cleanups.is_empty()
+        self.cleanups.has_news
             || self.has_unsent_writes
-            || self.long_commands.have_work()
-            || self.scripts.priority.has_waiting()
+            || self.long_commands.have_work(&self.contenders)
             || self.memory.has_work()
             || self.returned.need_turn
     }
@@ -385,16 +404,19 @@ impl<'n> Dispatcher<'n> {
             return self.execute_on_one(call, (shard, key), tokens, output.replies());
         }
         if is_own {
-            return Err(match tokens.is_blocked(shard) {
-                true => CommandError::Busy.into(),
-                false => Event::Turn.into(),
-            });
+            return Err(self.queue_for(shard, connection, tokens));
         }
         if in_place {
             self.counters().borrows_failed.add(1);
         }
         if output.avoids_batches && output.pending_count() == 0 {
-            return self.execute_unbatched(call, (shard, key), tokens, output.replies());
+            return self.execute_unbatched(
+                call,
+                (shard, key),
+                connection,
+                tokens,
+                output.replies(),
+            );
         }
         Ok(self.add_to_batch(call, (shard, key), connection, output)?)
     }
@@ -404,12 +426,13 @@ impl<'n> Dispatcher<'n> {
         &mut self,
         call: Call<'_>,
         (shard, key): (ShardIndex, &Key<'_>),
+        connection: ConnectionId,
         tokens: &mut Tokens<'n>,
         out: &mut Replies,
     ) -> Attempt {
         match tokens.try_take(shard) {
             true => self.execute_on_one(call, (shard, key), tokens, out),
-            false => Err(Event::Turn.into()),
+            false => Err(self.queue_for(shard, connection, tokens)),
         }
     }
 
@@ -422,43 +445,15 @@ impl<'n> Dispatcher<'n> {
         tokens: &mut Tokens<'n>,
         out: &mut Replies,
     ) -> Attempt {
-        if self.nodes.is_some() {
-            self.check_ownership(
-                call.spec,
-                call.argv.args,
-                (call.access(), None),
-                Some((shard, key.plain_range())),
-                tokens,
-            )?;
-        }
-        let (index, mut shard) = (shard, tokens.shard(shard));
-        if shard.has_consumers() {
-            if shard.has_locks() {
-                self.await_locks(
-                    call.spec,
-                    call.argv.args,
-                    &[index].into_iter().collect(),
-                    tokens,
-                )?;
-                shard = tokens.shard(index);
-            }
-            if shard.has_waiters()
-                && (!call.spec.has_one_key
-                    || shard.is_delivering(key, &self.own_waiter, self.now()))
-            {
-                self.await_waiters(call.spec, call.argv.args, key.database(), tokens)?;
-                shard = tokens.shard(index);
-            }
-            if self.disk.is_some() {
-                self.await_strings_in((call.spec, call.argv.args), (index, key), tokens)?;
-                shard = tokens.shard(index);
-            }
-            if self.nodes.is_none() && call.spec.is_write() {
-                shard.begin_command(self.now());
-            }
-        }
+        let ready = self.prepare_on_one(
+            (call.spec, call.argv.args),
+            || call.access(),
+            (shard, key),
+            tokens,
+        )?;
+        let shard = tokens.shard(shard);
         if let Some(id) = call.write_id().filter(|_| call.spec.is_write()) {
-            return self.execute_with_receipt(call, id, (shard, key), out);
+            return self.execute_with_receipt(ready, call, id, (shard, key), out);
         }
         let decided;
         let form = match *call.form {
@@ -480,16 +475,17 @@ impl<'n> Dispatcher<'n> {
             _ => call.form,
         };
         let shards = &mut Single::new(shard, Some(key), &self.placement);
-        Ok(self.execute(Call { form, ..call }, &mut [], shards, out)?)
+        Ok(self.execute(ready, Call { form, ..call }, &mut [], shards, out)?)
     }
 
-    /// Executes a command on shards that are held and serve its keys, and counts it unless it is unfinished.
+    /// Executes a command on its shards, and counts it unless it is unfinished.
     ///
     /// # Errors
     /// [`Event::Fiber`].
     #[inline(always)]
     pub(crate) fn execute(
         &self,
+        _: Ready,
         call: Call<'_>,
         chains: &mut [Option<StagedChain>],
         shards: &mut impl ShardSet,
@@ -603,60 +599,6 @@ impl<'n> Dispatcher<'n> {
         ms.map_or(Keep::No, |ms| Keep::For { ms })
     }
 
-    // --- ownership ---
-
-    /// Checks that held shards serve the keys of a command now, and notes which it writes to. `first` is the shard and
-    /// the range of its first key, if they are known.
-    #[inline(never)]
-    pub(crate) fn check_ownership(
-        &mut self,
-        spec: &CommandSpec,
-        args: &[&[u8]],
-        (access, guard): (Access, Option<u64>),
-        first: Option<(ShardIndex, u16)>,
-        tokens: &mut Tokens<'n>,
-    ) -> Attempt {
-        self.align_with_cuts(access, tokens);
-        let is_write = access == Access::Write;
-        let placement = self.placement;
-        let mut is_served = serves(
-            tokens,
-            &placement,
-            (spec, args),
-            first,
-            (access, guard),
-            |shard| {
-                if is_write {
-                    shard.begin_command(self.now());
-                    if first.is_some() && spec.has_one_key {
-                        shard.limit_to_one_key();
-                    }
-                    self.note_written(shard.index());
-                }
-            },
-        );
-        let held = |tokens: &Tokens<'_>| tokens.held().collect::<Vec<_>>();
-        if is_write && matches!(spec.scope, Scope::AllShards | Scope::Script) {
-            for shard in held(tokens) {
-                tokens.shard(shard).begin_command(self.now());
-                is_served &= tokens.shard(shard).can_write_all();
-                self.note_written(shard);
-            }
-        }
-        if is_served {
-            return Ok(());
-        }
-        // A pause that has lasted this long will not end for this command either.
-        let mut shards = held(tokens).into_iter();
-        match self.is_cluster_stopping()
-            || shards
-                .any(|shard| tokens.shard(shard).writes_paused_ms(self.now()) >= DEFERRED_MS_MAX)
-        {
-            true => Err(CommandError::TryAgain.into()),
-            false => Err(Event::Cluster.into()),
-        }
-    }
-
     /// A shard has writes to replicate: its core is informed at the end of the turn.
     pub(crate) fn note_written(&mut self, shard: ShardIndex) {
         if shard != self.own && !self.wakeups.written.contains(&shard) {
@@ -692,36 +634,6 @@ impl<'n> Dispatcher<'n> {
             steps: None,
             has_shortage: false,
         }
-    }
-
-    /// Takes all of `shards` or none.
-    pub(crate) fn try_take_all(
-        &self,
-        tokens: &mut Tokens<'n>,
-        shards: &ShardMask,
-        contender: Contender,
-    ) -> bool {
-        let priority = &self.scripts.priority;
-        if tokens.try_take_all(shards.iter()) {
-            priority.leave(contender);
-            return true;
-        }
-        debug_assert!(
-            tokens.held().next().is_none(),
-            "a command takes all its tokens or none"
-        );
-        self.counters().borrows_failed.add(1);
-        if shards.iter().nth(1).is_some() {
-            self.process.note_contention(self.now());
-        }
-        if shards.iter().any(|shard| tokens.is_blocked(shard)) {
-            priority.leave(contender);
-        } else if priority.is_waiting(contender)
-            || shards.iter().any(|shard| tokens.is_held_long(shard))
-        {
-            priority.wait(contender, shards.iter());
-        }
-        false
     }
 }
 

@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 use super::Call;
 use super::Dispatcher;
 use super::halt::Attempt;
+use super::prepare::{Command, Ready};
 use crate::cluster::route::keys_or_empty;
 use crate::shards::token::Tokens;
 use crate::wire::replies::Replies;
@@ -25,19 +26,27 @@ pub(crate) struct DueReceipt {
 
 impl DueReceipt {
     /// Refuses a write that comes after its sender has asked for the receipt.
-    pub(crate) fn begin(id: WriteId, shards: &ShardMask, tokens: &mut Tokens<'_>) -> Attempt<Self> {
+    pub(super) fn begin(
+        id: WriteId,
+        commands: &[Command<'_>],
+        (shards, tokens): (&ShardMask, &mut Tokens<'_>),
+        dispatcher: &Dispatcher<'_>,
+    ) -> Attempt<Box<Self>> {
         shards
             .iter()
             .try_for_each(|shard| require_unsettled(id, tokens.shard(shard)))?;
-        Ok(Self {
+        let mut receipt = Box::new(Self {
             id,
             ranges: SmallVec::new(),
             is_idempotent: true,
-        })
+        });
+        commands
+            .iter()
+            .for_each(|&(spec, args)| receipt.add(spec, args, dispatcher));
+        Ok(receipt)
     }
 
-    /// Adds the command, or one of the transaction.
-    pub(crate) fn add(&mut self, spec: &CommandSpec, args: &[&[u8]], dispatcher: &Dispatcher<'_>) {
+    fn add(&mut self, spec: &CommandSpec, args: &[&[u8]], dispatcher: &Dispatcher<'_>) {
         self.is_idempotent &= spec.may_repeat(args) && self.ranges.is_empty();
         for key in keys_or_empty(spec, args, dispatcher.is_whole()).filter(|_| spec.is_write()) {
             let range = dispatcher.placement.range_of.range(key);
@@ -70,6 +79,7 @@ impl Dispatcher<'_> {
     #[inline(never)]
     pub(super) fn execute_with_receipt(
         &self,
+        ready: Ready,
         call: Call<'_>,
         id: WriteId,
         (shard, key): (&mut Shard, &Key<'_>),
@@ -81,6 +91,7 @@ impl Dispatcher<'_> {
             return Ok(());
         }
         self.execute(
+            ready,
             call,
             &mut [],
             &mut Single::new(shard, Some(key), &self.placement),

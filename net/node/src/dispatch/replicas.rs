@@ -48,9 +48,9 @@ impl Dispatcher<'_> {
     /// Does the control thread's tasks on this core's shard, and sends its writes to their copies on other nodes. Returns
     /// true if the control thread must be woken.
     pub(crate) fn replicate(&mut self) -> bool {
-        let (now, mut tokens) = (self.now(), Tokens::new(&self.process.shards));
-        self.has_unsent_writes = !tokens.try_take(self.own);
-        if self.has_unsent_writes {
+        let (now, mut tokens) = (self.now(), self.tokens());
+        if !self.take_for_chore(self.own, &mut tokens) {
+            self.has_unsent_writes = false;
             self.prefer_replication();
             return false;
         }

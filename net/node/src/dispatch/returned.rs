@@ -123,7 +123,7 @@ impl<'n> Dispatcher<'n> {
                 }
             }
             for command in queue.iter_mut().rev().take_while(|one| !one.is_read_ahead) {
-                let (request, tokens) = (command.request, &mut Tokens::new(&self.process.shards));
+                let (request, tokens) = (command.request, &mut self.tokens());
                 command.args.with_argv(|argv| {
                     self.read_ahead(
                         (request.id.spec(), argv.args),
@@ -149,7 +149,7 @@ impl<'n> Dispatcher<'n> {
     /// False if it has to wait.
     fn attempt_returned(&mut self, command: &mut Command, settled: &mut Vec<Settled>) -> bool {
         let (request, home) = (command.request, command.home);
-        let (mut tokens, mut reply) = (Tokens::new(&self.process.shards), Replies::default());
+        let (mut tokens, mut reply) = (self.tokens(), Replies::default());
         let attempt = if tokens.is_blocked(home) {
             self.refuse(
                 Some(request.id),
@@ -158,12 +158,12 @@ impl<'n> Dispatcher<'n> {
                 &mut reply,
             );
             Attempt::Done
-        } else if !self.is_slice_over() && tokens.try_take(home) {
+        } else if !self.is_slice_over() && self.take_for_chore(home, &mut tokens) {
             command.args.with_argv(|argv| {
                 self.execute_one(&request, argv.args, home, &mut tokens, &mut reply)
             })
         } else {
-            self.returned.need_turn = true;
+            self.returned.need_turn |= self.is_slice_over();
             return false;
         };
         match attempt {
@@ -190,12 +190,16 @@ impl<'n> Dispatcher<'n> {
         let (request, shards) = (command.request, tokens.held().collect());
         self.admit_long(&shards, &mut tokens)?;
         let write_id = request.write_id.filter(|_| request.id.spec().is_write());
-        let mut receipt = write_id
-            .map(|id| DueReceipt::begin(id, &shards, &mut tokens).map(Box::new))
+        let receipt = write_id
+            .map(|id| {
+                DueReceipt::begin(
+                    id,
+                    &[(request.id.spec(), &command.args.args())],
+                    (&shards, &mut tokens),
+                    self,
+                )
+            })
             .transpose()?;
-        receipt
-            .iter_mut()
-            .for_each(|one| one.add(request.id.spec(), &command.args.args(), self));
         let fiber = Fiber::new(
             request.id.spec(),
             std::mem::take(&mut command.args),

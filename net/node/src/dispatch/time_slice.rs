@@ -7,11 +7,19 @@ use super::Dispatcher;
 
 /// No further command begins when those of a slice have taken this long.
 pub(super) const SLICE_US: u64 = 2_000;
+/// After a command of this length, a client's next ones wait if other cores do. All its fast ones take no longer.
+const HAND_OVER_US: u64 = 20;
 
 impl Dispatcher<'_> {
+    /// Returns the time of the last one.
     #[inline]
-    pub(crate) fn begin_slice(&self) {
-        self.slice_us.set(0);
+    pub(crate) fn begin_slice(&self) -> u64 {
+        self.slice_us.take()
+    }
+
+    /// Goes on with a slice that another has interrupted.
+    pub(crate) fn resume_slice(&self, spent_us: u64) {
+        self.slice_us.set(spent_us);
     }
 
     #[inline]
@@ -25,6 +33,8 @@ impl Dispatcher<'_> {
         if self.is_slice_over() {
             self.clock.read();
             self.report_backlog();
+        } else if us >= HAND_OVER_US && self.signal.is_set() && !self.contenders.is_calling() {
+            self.slice_us.set(SLICE_US);
         }
     }
 

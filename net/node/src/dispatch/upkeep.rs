@@ -47,8 +47,22 @@ impl<'n> Dispatcher<'n> {
                 nodes.keep_hot_copies(copy_ms, shard_bytes(self.process), self.process.hasher);
             }
         }
-        let mut tokens = Tokens::new(&self.process.shards);
-        if tokens.try_take(self.own) {
+        self.contenders.tick();
+        self.tick_shard();
+    }
+
+    pub(super) fn tick_shard(&mut self) {
+        let mut tokens = self.tokens();
+        self.is_tick_due = !self.take_for_chore(self.own, &mut tokens);
+        if !self.is_tick_due {
+            let due = if self.can_split_writes() {
+                self.now().time
+            } else {
+                Time::NEVER
+            };
+            tokens
+                .shard(self.own)
+                .settle_due_intents(due, &self.placement);
             let key_rps = self.process.tuning.hot_key_rps();
             if key_rps != self.applied.hot_key_rps {
                 self.applied.hot_key_rps = key_rps;
@@ -106,13 +120,14 @@ impl<'n> Dispatcher<'n> {
     /// Reclaims expired items and fields. Returns when there will be more: now if there already are, or if the shard is
     /// lent.
     pub(crate) fn reclaim_expired(&mut self, items_max: usize) -> Option<Time> {
-        let mut tokens = Tokens::new(&self.process.shards);
-        if !tokens.try_take(self.own) {
+        let mut tokens = self.tokens();
+        if !self.take_for_chore(self.own, &mut tokens) {
             return Some(self.now().time);
         }
         let (shard, now) = (tokens.shard(self.own), self.now());
         let may_write = !self.process.snapshots.is_loading()
             && (self.nodes()).is_none_or(|nodes| nodes.shared().serving().executes(true));
+        shard.settle_due_intents(now.time, &self.placement);
         let for_fields = shard.expire_fields(now, items_max, may_write);
         if shard.advance(now.time, items_max) {
             return Some(now.time);

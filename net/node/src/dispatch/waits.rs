@@ -7,17 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use fulmar_cluster::{Epoch, Time};
-use fulmar_commands::table::CommandSpec;
-use fulmar_engine::Database;
 use fulmar_shard::Waiter;
 
 use super::Dispatcher;
-use super::halt::{Attempt, Event};
 use crate::client::pushes::Notice;
 use crate::cluster::serving::Serving;
 use crate::host::ConnectionId;
 use crate::process::Process;
-use crate::shards::token::Tokens;
 
 /// The timer is not set further ahead, since it can't be cancelled. A tick looks at the table before then.
 const TIMER_MS_MAX: u64 = 200;
@@ -205,30 +201,6 @@ impl Dispatcher<'_> {
     /// A waiter for a connection of this core, which is told `ticket` when it is woken.
     pub(crate) fn new_waiter(&self, id: ConnectionId, ticket: u64) -> Arc<Waiter> {
         waiter_of(self.process, self.core(), id, ticket)
-    }
-
-    /// Waits while a blocked client has yet to take an element of one of a command's keys. Their shards must be held.
-    #[inline(never)]
-    pub(crate) fn await_waiters(
-        &self,
-        spec: &CommandSpec,
-        args: &[&[u8]],
-        database: Database,
-        tokens: &mut Tokens<'_>,
-    ) -> Attempt {
-        let is_delivering = |key| {
-            let (shard, key) = self.placement.place(key);
-            tokens.holds(shard)
-                && tokens.shard(shard).is_delivering(
-                    &key.in_database(database),
-                    &self.own_waiter,
-                    self.now(),
-                )
-        };
-        match spec.keys_in(args).any(is_delivering) {
-            true => Err(Event::Key.into()),
-            false => Ok(()),
-        }
     }
 }
 

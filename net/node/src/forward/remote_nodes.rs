@@ -233,6 +233,11 @@ impl<'n> RemoteNodes<'n> {
         std::mem::take(&mut self.has_changed)
     }
 
+    /// Has all waiting commands tried at the next turn, without their pauses.
+    pub(crate) fn retry_now(&mut self) {
+        self.has_changed = true;
+    }
+
     /// A client waits for the cluster.
     pub(crate) fn note_parked(&mut self, client: ConnectionId) {
         self.patience.note_parked(client, self.now);

@@ -42,6 +42,11 @@ pub trait Host:
         2_048
     }
 
+    /// For a simulator, which lets time pass there: a core calls this with the number of its tokens, before that changes.
+    fn hold_observer(&self) -> Option<fn(usize)> {
+        None
+    }
+
     /// Whether a few hundred KiB of values count as short memory. A simulator then sees compression without evictions.
     fn compresses_early(&self) -> bool {
         false

@@ -1,7 +1,7 @@
 //! What other threads see of a core: its inbox, its doorbell and its statistics.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, AtomicU64, Ordering, fence};
+use std::sync::{Arc, Mutex};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use fulmar_shard::ShardStats;
@@ -11,6 +11,7 @@ use super::command_counters::CommandCounters;
 use crate::host::Descriptor;
 use crate::locks::lock;
 use crate::shards::message::{BATCHES_IN_FLIGHT_MAX, Message};
+use crate::shards::split::Split;
 use crate::shards::write_gate::WriteGate;
 use crate::stats::counters::Counters;
 
@@ -29,6 +30,8 @@ pub(crate) struct CoreHandle {
     /// Its reads from sockets during its last tick, corrected for connections that have moved since.
     reads: AtomicU64,
     doorbell: AtomicI32,
+    /// Those with a part for its shard, and those of its clients that are over. A client has one at a time.
+    pub(crate) splits: Mutex<Vec<Arc<Split>>>,
     pub(crate) gate: WriteGate,
     pub(crate) counters: Counters,
     pub(crate) commands: CommandCounters,
@@ -59,6 +62,7 @@ impl CoreHandle {
             load: AtomicU32::new(0),
             reads: AtomicU64::new(0),
             doorbell: AtomicI32::new(-1),
+            splits: Mutex::default(),
             gate: WriteGate::default(),
             counters: Counters::default(),
             commands: CommandCounters::default(),

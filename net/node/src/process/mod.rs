@@ -4,13 +4,13 @@ pub(crate) mod command_counters;
 pub(crate) mod core_handle;
 mod shares;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::HomeTable;
 use fulmar_commands::table::CommandId;
 use fulmar_engine::{Comparison, KeyHasher};
-use fulmar_shard::{Budget, Databases, Learner, Shard, ShardStats};
+use fulmar_shard::{Budget, Databases, Learner, Placement, Shard, ShardStats};
 
 use self::core_handle::CoreHandle;
 use crate::client::pushes::Pushes;
@@ -28,7 +28,7 @@ use crate::push::monitors::Monitors;
 use crate::push::pubsub::{KeyEvents, PubSub};
 use crate::push::tracking::Tracking;
 use crate::script::cache::Scripts;
-use crate::shards::cells::Cells;
+use crate::shards::token::Cells;
 use crate::shares::ShareRules;
 use crate::shares::trends::Trends;
 use crate::snapshots::{Found, Snapshots};
@@ -88,8 +88,6 @@ pub(crate) struct Process {
     /// The number of cores that serve clients. These are the first ones.
     serving: AtomicUsize,
     stopping: AtomicBool,
-    /// When a command last failed to take several shards at once.
-    contended_ms: AtomicU64,
     has_large_collections: AtomicBool,
     /// The number of cores that have no clients any more.
     drained: AtomicUsize,
@@ -154,7 +152,7 @@ impl Process {
                 .map(|shard| CoreHandle::new(cores_count, shard.stats(parts.started)))
                 .collect(),
             control: CoreHandle::new(1, ShardStats::default()),
-            shards: Cells::new(parts.shards, &budget),
+            shards: Cells::with_budget(parts.shards, &budget, parts.host.hold_observer()),
             snapshots: Snapshots::new(
                 parts.config.snapshots.clone(),
                 parts.snapshot,
@@ -201,7 +199,6 @@ impl Process {
                 cores_count
             }),
             stopping: AtomicBool::new(false),
-            contended_ms: AtomicU64::new(0),
             has_large_collections: AtomicBool::new(false),
             drained: AtomicUsize::new(0),
             config: parts.config,
@@ -239,6 +236,14 @@ impl Process {
             .set_limit(usize::try_from(bytes).unwrap_or(usize::MAX));
         self.tracking.set_memory_bytes_max(bytes);
         self.apply_policies();
+    }
+
+    pub(crate) fn placement(&self) -> Placement<'_> {
+        Placement {
+            homes: &self.homes,
+            hasher: self.hasher,
+            range_of: self.config.range_of(),
+        }
     }
 
     /// The shards follow at their next tick.
@@ -373,17 +378,6 @@ impl Process {
     /// How many merges it has yet to send. Until there are none, the cluster may lack keys or serve invalidated values.
     pub(crate) fn merges_count(&self) -> u64 {
         self.total(|counters| &counters.merges)
-    }
-
-    /// Lets the cores pause their snapshots and compression, so that a command gets all its shards.
-    pub(crate) fn note_contention(&self, now: fulmar_shard::Now) {
-        if self.contended_ms.load(Ordering::Relaxed) < now.time.0 {
-            self.contended_ms.store(now.time.0, Ordering::Relaxed);
-        }
-    }
-
-    pub(crate) fn is_contended(&self, now: fulmar_shard::Now) -> bool {
-        now.time.0 <= self.contended_ms.load(Ordering::Relaxed) + 1
     }
 
     /// Whether a shard has ever had a collection that may take long to read.

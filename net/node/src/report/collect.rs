@@ -44,7 +44,7 @@ pub(crate) fn node_facts(process: &Process, now: Now) -> NodeFacts {
         multiplexing_api: process.io.name(),
         http_port: process.http_port,
         memcached_port: process.config.memcached.port,
-        shards_count: process.shards.len(),
+        shards_count: process.cores.len(),
         uptime_seconds: (now.time.0 - process.started.time.0) / 1_000,
         resident_bytes: facts.resident_bytes,
         cpu_system_us: facts.cpu_system_us,

@@ -7,7 +7,7 @@ use fulmar_cluster::replication::Write;
 use fulmar_cluster::{Epoch, Range, RangeSet};
 
 use super::Context;
-use crate::dispatch::halt::{Attempt, Event};
+use crate::dispatch::halt::Attempt;
 
 /// The progress of a WAIT on this node.
 #[derive(Debug)]
@@ -36,15 +36,13 @@ impl Acknowledgements {
     /// Looks at the ranges that lack acknowledgements, unless one of their shards is in use.
     pub(crate) fn check(&mut self, context: &mut Context<'_, '_>) -> Attempt {
         let homes = context.dispatcher.placement().homes;
-        if !context.try_take(
+        context.take_patiently(
             &self
                 .open
                 .iter()
                 .map(|(range, _)| homes.home(*range))
                 .collect(),
-        ) {
-            return Err(Event::Turn.into());
-        }
+        )?;
         let (needed, epoch) = (self.needed, self.epoch);
         let (mut least_done, mut least) = (self.least_done, usize::MAX);
         self.open.retain_mut(|(range, write)| {

@@ -19,14 +19,15 @@ use crate::client::state::ClientState;
 use crate::cluster::map::endpoint::Endpoint;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::Attempt;
+use crate::dispatch::prepare::Ready;
 use crate::shards::token::Tokens;
 use crate::wire::form::{ReplyForm, with_sink};
 use crate::wire::pending::Pending;
 
 impl Client {
-    /// The shards that the command needs must be held.
     pub(super) fn answer(
         &mut self,
+        ready: Ready,
         request: &Request<'_, '_>,
         command: &ConnectionCommand<'_>,
         context: &mut Context<'_, '_>,
@@ -60,7 +61,7 @@ impl Client {
                         .watch(keys, &mut shards, context.dispatcher.now()),
                 )
             }
-            ConnectionCommand::Exec => self.execute_queue(form, context),
+            ConnectionCommand::Exec => self.execute_queue(ready, form, context),
             // A write that is forwarded gets an id of this node.
             ConnectionCommand::WriteId(_)
                 if context.dispatcher.nodes().is_some() && !self.mode().is_cluster_aware =>

@@ -9,7 +9,7 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Event};
 use crate::forward::forwards::{Destination, Target};
 use crate::host::ConnectionId;
-use crate::script::Contender;
+use crate::shards::contenders::Contender;
 use crate::shards::token::Tokens;
 use crate::wire::form::{ReplyForm, with_sink};
 use crate::wire::output::Output;
@@ -88,21 +88,22 @@ impl<'c, 'n> Context<'c, 'n> {
         Ok(budget.admit(kind, bytes, charge, transit, self.tokens, now)?)
     }
 
-    /// Takes all of `shards` or none.
-    pub(crate) fn try_take(&mut self, shards: &ShardMask) -> bool {
+    /// Takes all of `shards`, or queues for them.
+    pub(crate) fn take_patiently(&mut self, shards: &ShardMask) -> Result<(), Event> {
         self.dispatcher
-            .try_take_all(self.tokens, shards, self.contender)
+            .take_all(shards, self.contender, self.tokens)
     }
 
     /// The same for a command that gets BUSY instead of waiting for ever.
     pub(super) fn take(&mut self, shards: &ShardMask) -> Attempt {
-        if self.try_take(shards) {
-            return Ok(());
+        if self.is_blocked(shards) {
+            return Err(CommandError::Busy.into());
         }
-        match shards.iter().any(|shard| self.tokens.is_blocked(shard)) {
-            true => Err(CommandError::Busy.into()),
-            false => Err(Event::Turn.into()),
-        }
+        Ok(self.take_patiently(shards)?)
+    }
+
+    pub(super) fn is_blocked(&self, shards: &ShardMask) -> bool {
+        self.tokens.scripted_count() > 0 && shards.iter().any(|shard| self.tokens.is_blocked(shard))
     }
 
     /// Writes a reply that is no error, and counts its command.

@@ -1,13 +1,11 @@
-//! Executes a request on this node: takes its shards, checks that they serve its keys, and runs it.
+//! Executes a request on this node: takes its shards, prepares it, and runs it.
 
 use fulmar_cluster::{Range, SLOTS_PER_RANGE, ShardIndex};
 use fulmar_commands::server::{ClientCommand, ClusterCommand, ConnectionCommand, parse_eval};
 use fulmar_commands::table::{CommandId, CommandSpec, Handler, Merge, Scope};
 use fulmar_commands::{Route, SlicedCommand, route};
 use fulmar_engine::{Database, Key};
-use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
-use fulmar_shard::Shard;
 use fulmar_shard::{Bug, ShardMask, ShardSet, Steps, UNASKED_BYTES_MAX};
 
 use super::jobs::long_reply::LongReply;
@@ -19,7 +17,7 @@ use crate::cluster::route::is_divisible;
 use crate::dispatch::fiber::Fiber;
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::dispatch::long_commands::Rest;
-use crate::dispatch::receipts::DueReceipt;
+use crate::dispatch::prepare::{Footprint, Ready};
 use crate::dispatch::{Call, Dispatcher, Sender};
 use crate::script::Permit;
 use crate::shards::token::Tokens;
@@ -60,23 +58,7 @@ impl Client {
             && let Some(sliced) = SlicedCommand::begin(spec, args)
         {
             context.require_no_pending()?;
-            let needs_all_ranges =
-                spec.is_on_data() && self.state.sees_one_server(context.dispatcher.is_whole());
-            if needs_all_ranges {
-                let mask = ShardMask::first(context.tokens.shards_count());
-                context.take(&mask)?;
-                if !self.can_read_all(spec, &mask, context) {
-                    return Err(Event::Cluster.into());
-                }
-            }
-            self.begin(
-                Box::new(Slices {
-                    sliced,
-                    us: 0,
-                    needs_all_ranges,
-                }),
-                request.form,
-            );
+            self.begin(Slices::new(sliced, self, context), request.form);
             return Ok(());
         }
         // If only some of its keys leave this node meanwhile, it can't be split once it is in another core's batch.
@@ -100,7 +82,7 @@ impl Client {
 
     /// Whether another core could execute a command on its shard, since that needs nothing of this client.
     #[inline(always)]
-    fn is_movable(&self, request: &Request<'_, '_>, context: &Context<'_, '_>) -> bool {
+    pub(super) fn is_movable(&self, request: &Request<'_, '_>, context: &Context<'_, '_>) -> bool {
         !self.state.tracking.is_on()
             && !self.state.is_no_touch
             && request.chains.is_empty()
@@ -178,33 +160,28 @@ impl Client {
         } else if spec.scope == Scope::Script || is_exec && self.transaction.has_script() {
             self.admit_script(request, &mask, context)?;
         }
-        match context.take(&mask) {
+        if self.try_split(request, &mask, context) {
+            return Ok(());
+        } else if spec.id != CommandId::WATCH || Bug::RefusesWatch.is_on() {
+            context.take(&mask)?;
+        } else if self.transaction.is_open() {
+            // It is only answered with an error.
+            mask = ShardMask::EMPTY;
+        } else {
             // A pipelined transaction would run unguarded after a refusal.
-            Err(Halt::Refuse(CommandError::Busy))
-                if spec.id == CommandId::WATCH && !Bug::RefusesWatch.is_on() =>
-            {
-                return Err(Event::Turn.into());
-            }
-            taken => taken?,
+            context.take_patiently(&mask)?;
         }
         debug_assert!(mask.iter().all(|shard| context.tokens.holds(shard)));
         debug_assert!(
             mask.is_empty() || context.output.pending_count() == 0,
             "it overtakes no earlier command"
         );
-        self.check_held(request, &mask, context)?;
         if is_exec && self.was_long {
             context.dispatcher.admit_long(&mask, context.tokens)?;
         }
-        if mask
-            .iter()
-            .any(|shard| context.tokens.shard(shard).has_consumers())
-        {
-            self.await_keys(request, &mask, context)?;
-            self.await_strings(request, context)?;
-        }
-
-        self.receipt = self.begin_receipt(request, &mask, context)?;
+        let footprint = self.footprint((spec, request.argv.args), &mask, context.dispatcher);
+        let ready;
+        (ready, self.receipt) = context.dispatcher.prepare(&footprint, context.tokens)?;
         let start = context.output.writer().len();
         let tracking = &context.dispatcher.process().tracking;
         let executing = tracking.begin(
@@ -214,8 +191,8 @@ impl Client {
             context.tokens,
         );
         match command {
-            None => self.execute_data(request, (&mask, permit), context)?,
-            Some(command) => self.answer(request, command, context)?,
+            None => self.execute_data(ready, request, (&mask, permit), context)?,
+            Some(command) => self.answer(ready, request, command, context)?,
         }
         if let Some(receipt) = self.receipt.take() {
             receipt.file(
@@ -240,24 +217,26 @@ impl Client {
         Ok(())
     }
 
-    fn begin_receipt(
-        &self,
-        request: &Request<'_, '_>,
-        mask: &ShardMask,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt<Option<Box<DueReceipt>>> {
-        let Some(id) = self.state.write_id else {
-            return Ok(None);
-        };
-        let mut receipt = DueReceipt::begin(id, mask, context.tokens)?;
-        match request.spec.id {
-            CommandId::EXEC => self
-                .transaction
-                .commands()
-                .for_each(|(spec, args)| receipt.add(spec, &args, context.dispatcher)),
-            _ => receipt.add(request.spec, request.argv.args, context.dispatcher),
+    pub(super) fn footprint<'a>(
+        &'a self,
+        (spec, args): (&'static CommandSpec, &'a [&'a [u8]]),
+        shards: &'a ShardMask,
+        dispatcher: &Dispatcher<'_>,
+    ) -> Footprint<'a> {
+        let queue = (spec.id == CommandId::EXEC).then_some(&self.transaction);
+        Footprint {
+            command: (spec, args),
+            queue,
+            shards,
+            database: self.state.database,
+            reads_replicas: match queue {
+                Some(_) => self.queue_mode().reads_replicas,
+                None => spec.is_on_data() && self.mode().reads_replicas,
+            },
+            needs_all_ranges: self.state.sees_one_server(dispatcher.is_whole()),
+            is_waiter: self.waiter.is_some(),
+            write_id: self.state.write_id,
         }
-        Ok(Some(Box::new(receipt)))
     }
 
     /// The permit for a script that need not start with all shards, and the shards of its keys.
@@ -279,6 +258,13 @@ impl Client {
         if keys.is_empty() && dispatcher.nodes().is_some() || dispatcher.is_whole() {
             return None;
         }
+        // It would lose its place in their queues.
+        let all = ShardMask::first(context.tokens.shards_count());
+        dispatcher
+            .contenders
+            .find(context.contender, &all)
+            .is_none()
+            .then_some(())?;
         let permit = dispatcher.process().scripts.roaming.try_begin()?;
         // So all that it holds are its own.
         context.tokens.release_all();
@@ -304,9 +290,12 @@ impl Client {
         let (scripts, contender) = (&dispatcher.scripts, context.contender);
         // A transaction holds all shards, so it would have to wait for any long script anyway.
         let may_be_long = self.was_long || eval.as_ref().is_none_or(|eval| scripts.was_long(eval));
-        if may_be_long && scripts.priority.is_behind(contender, mask.iter()) {
-            scripts.priority.wait(contender, mask.iter());
-            return Err(Event::Turn.into());
+        if may_be_long
+            && !context.is_blocked(mask)
+            && dispatcher.contenders.is_behind(contender, mask)
+        {
+            dispatcher.contenders.wait(contender, mask, true);
+            return Err(Event::Shard.into());
         }
         if !dispatcher.long_commands.have_room() {
             return Err(Event::Turn.into());
@@ -317,136 +306,10 @@ impl Client {
         }
     }
 
-    /// Lets long commands end, and blocked clients have their elements first. The parts of a watched transaction don't wait for
-    /// the latter, since they must follow their reservations at once.
-    fn await_keys(
-        &self,
-        request: &Request<'_, '_>,
-        mask: &ShardMask,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt {
-        let mut any =
-            |has: fn(&Shard) -> bool| mask.iter().any(|shard| has(context.tokens.shard(shard)));
-        let has_locks = any(Shard::has_locks);
-        let has_waiters = self.waiter.is_none()
-            && any(Shard::has_waiters)
-            && self.transaction.guard_owner().is_none();
-        let mut check = |spec, args: &[&[u8]]| {
-            if has_locks {
-                context
-                    .dispatcher
-                    .await_locks(spec, args, mask, context.tokens)?;
-            }
-            if has_waiters {
-                context.dispatcher.await_waiters(
-                    spec,
-                    args,
-                    self.state.database,
-                    context.tokens,
-                )?;
-            }
-            Ok(())
-        };
-        match request.spec.id {
-            CommandId::EXEC if has_locks || has_waiters => self
-                .transaction
-                .commands()
-                .try_for_each(|(spec, args)| check(spec, &args)),
-            _ => check(request.spec, request.argv.args),
-        }
-    }
-
-    /// Waits until the strings of a request or its queue have come from flash.
-    fn await_strings(&self, request: &Request<'_, '_>, context: &mut Context<'_, '_>) -> Attempt {
-        let (dispatcher, database) = (&mut *context.dispatcher, self.state.database);
-        match request.spec.id {
-            _ if dispatcher.disk.is_none() => Ok(()),
-            CommandId::EXEC => dispatcher.await_strings(
-                &Vec::from_iter(self.transaction.commands()),
-                database,
-                context.tokens,
-            ),
-            _ => dispatcher.await_strings(
-                &[(request.spec, request.argv.args)],
-                database,
-                context.tokens,
-            ),
-        }
-    }
-
-    /// Whether the held shards serve all keys to this client.
-    pub(super) fn can_read_all(
-        &self,
-        spec: &CommandSpec,
-        mask: &ShardMask,
-        context: &mut Context<'_, '_>,
-    ) -> bool {
-        let access = spec.access(self.mode().reads_replicas);
-        context.dispatcher.is_whole() && can_serve_all(mask, access, context.tokens)
-    }
-
-    /// Checks that the held shards serve the keys of a request or its queue.
-    fn check_held(
-        &mut self,
-        request: &Request<'_, '_>,
-        mask: &ShardMask,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt {
-        let (spec, args, dispatcher) = (request.spec, request.argv.args, &mut *context.dispatcher);
-        let is_exec = spec.id == CommandId::EXEC;
-        if dispatcher.nodes().is_none() {
-            if spec.is_write() || is_exec {
-                context
-                    .tokens
-                    .for_each(|shard| shard.begin_command(dispatcher.now()));
-            }
-            return Ok(());
-        }
-        if mask.is_empty()
-            || is_exec && self.transaction.is_aborted()
-            || spec.id == CommandId::WATCH && self.transaction.is_open()
-        {
-            return Ok(());
-        }
-        let guard = is_exec.then(|| self.transaction.guard_owner()).flatten();
-        let needs_all_ranges = self.state.sees_one_server(dispatcher.is_whole());
-        let mut check = |spec: &'static CommandSpec, args: &[&[u8]], allows_stale| {
-            // It may write to any range. But two that have reservations must not wait for each other.
-            if spec.is_write()
-                && matches!(spec.scope, Scope::AllShards | Scope::Script)
-                && guard.is_none()
-                && mask
-                    .iter()
-                    .any(|shard| !context.tokens.shard(shard).reservations.is_empty())
-                && !(spec.scope == Scope::Script
-                    && dispatcher.scripts.uses_only_declared_keys(spec, args))
-            {
-                return Err(Event::Cluster.into());
-            }
-            let access = (spec.access(allows_stale), guard);
-            dispatcher.check_ownership(spec, args, access, None, context.tokens)?;
-            let may_use_any = || {
-                spec.is_on_data() && matches!(spec.scope, Scope::AllShards | Scope::Script)
-                    || spec.has_other_keys(args)
-            };
-            match needs_all_ranges
-                && may_use_any()
-                && !can_serve_all(mask, access.0, context.tokens)
-            {
-                true => Err(Event::Cluster.into()),
-                false => Ok(()),
-            }
-        };
-        if !is_exec {
-            return check(spec, args, spec.is_on_data() && self.mode().reads_replicas);
-        }
-        let allows_stale = self.queue_mode().reads_replicas;
-        (self.transaction.commands()).try_for_each(|(spec, args)| check(spec, &args, allows_stale))
-    }
-
     /// Runs a command on data or a script, with the client's settings.
     fn execute_data(
         &mut self,
+        ready: Ready,
         request: &mut Request<'_, '_>,
         (mask, permit): (&ShardMask, Option<Permit>),
         context: &mut Context<'_, '_>,
@@ -486,7 +349,13 @@ impl Client {
         }
         let replied = context.output.writer().len();
         if dispatcher
-            .execute(call, request.chains, &mut shards, context.output.replies())
+            .execute(
+                ready,
+                call,
+                request.chains,
+                &mut shards,
+                context.output.replies(),
+            )
             .is_err()
         {
             leave_untouched(shards.tokens, false);
@@ -552,11 +421,6 @@ impl Client {
         };
         request.spec.may_take_steps && (self.waiter.is_some() || is_large())
     }
-}
-
-fn can_serve_all(mask: &ShardMask, access: fulmar_shard::Access, tokens: &mut Tokens<'_>) -> bool {
-    mask.iter()
-        .all(|shard| tokens.shard(shard).can_serve_all(access))
 }
 
 /// The shards that a request needs.

@@ -15,8 +15,8 @@ use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::dispatch::{Dispatcher, PENDING_REPLIES_MAX};
 use crate::forward::forwards::{Destination, Failure, Forward, Redirection, Target};
 use crate::forward::hot_copies::may_be_copied;
+use crate::shards::contenders::Contender;
 use crate::shards::message;
-use crate::shards::token::Tokens;
 use crate::wire::form::with_sink;
 use crate::wire::output::Output;
 use crate::wire::pending::Pending;
@@ -195,12 +195,13 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         target,
         form,
     } = forward.destination;
-    let (mut tokens, mut output) = (Tokens::new(&dispatcher.process().shards), Output::default());
+    let (mut tokens, mut output) = (dispatcher.tokens(), Output::default());
     let held_count = dispatcher.held_replies.len();
     let failures =
         |dispatcher: &Dispatcher<'_>| forward.id.map(|id| dispatcher.commands().failed_count(id));
     let failed_count = failures(dispatcher);
     let mut context = Context::new(connection, &mut tokens, &mut output, dispatcher);
+    context.contender = Contender::Forwards;
     let attempt = forward.args.with_argv(|&argv| {
         // EVALSHA was spelled out, so the id is not its own.
         let chains = &mut Vec::new();

@@ -45,7 +45,7 @@ pub(crate) enum Stage {
     Blocked,
     /// A part of the reply may have been written, so no message may follow yet.
     Replying,
-    /// Several nodes execute the command, so the job must end even if its client goes.
+    /// Several nodes or cores execute the command, so the job must end even if its client goes.
     Gathering {
         has_parts_in_flight: bool,
     },

@@ -14,8 +14,9 @@ use super::{Client, Context};
 use crate::dispatch::long_commands::Rest;
 use crate::dispatch::{CommandOrigin, Dispatcher, LongCommand};
 use crate::host::ConnectionId;
+use crate::shards::contenders::Contender;
+use crate::shards::latches::Hold;
 use crate::shards::message::LargeWrites;
-use crate::shards::token::Hold;
 use crate::wire::form::{ReplyForm, with_sink};
 use crate::wire::pending::Pending;
 use crate::wire::replies::Replies;
@@ -24,9 +25,6 @@ use crate::wire::replies::Replies;
 /// script rests, so that such steps delay far less than 1 % of their requests. One that holds shards must hurry instead.
 const LONG_STEP: Duration = Duration::from_micros(100);
 const REST_PER_STEP: u32 = 300;
-
-/// How long a command leaves its shards alone when another core has asked for one.
-const GIVE_WAY_US: u64 = 100;
 
 impl<'n> Context<'_, 'n> {
     /// Gives a suspended command its shards, and the place of its reply.
@@ -70,20 +68,28 @@ pub(crate) struct Ended {
     pub(crate) us: u64,
 }
 
-/// Gives the next long command a time slice. `load`: whether the core has replies to send, and connections that wait.
+/// Gives a time slice to the long command that is `called`, or else to the next.
+/// `load`: whether the core has replies to send, and connections that wait.
 #[inline]
 pub(crate) fn resume_long_command<'c>(
     dispatcher: &mut Dispatcher<'_>,
+    called: Option<Contender>,
     load: (bool, bool),
     client_of: impl FnOnce(ConnectionId) -> Option<&'c mut Client>,
 ) -> Option<Ended> {
     let process = dispatcher.process();
-    let (mut long, slice_us) = dispatcher.long_commands.next(load, process)?;
+    let (mut long, slice_us) = match called {
+        Some(called) => dispatcher
+            .long_commands
+            .take_called(called, &*process.host)?,
+        None => dispatcher
+            .long_commands
+            .next(load, process, &dispatcher.contenders)?,
+    };
     dispatcher.report_backlog();
     let resumption = match &long.locked {
         None => Some(Resumption::Intact),
-        Some(_) if process.host.clock_us() < long.rests_until_us => None,
-        Some(locked) => locked.resume(&mut long.tokens, dispatcher.now()),
+        Some(locked) => locked.resume(&mut long.tokens, dispatcher),
     };
     let Some(resumption) = resumption else {
         dispatcher.long_commands.put_back(long);
@@ -116,9 +122,6 @@ pub(crate) fn resume_long_command<'c>(
     drop(executing);
     if has_ended {
         return Some(end(long, dispatcher));
-    }
-    if long.locked.is_some() && long.tokens.are_wanted() {
-        long.rests_until_us = process.host.clock_us() + GIVE_WAY_US;
     }
     dispatcher.suspend_long(long);
     None

@@ -5,7 +5,7 @@
 //! queue     is it kept for EXEC?
 //! block     may it wait for an element? Then the steps below are taken for each attempt
 //! place     here, on another node (`forward`), or on several (`gather`)?
-//! execute   take its shards, check that they are this node's, run it, reply
+//! execute   take its shards, prepare it, run it, reply
 //! ```
 //!
 //! A session decodes a command and gives it to its [`Client`]. There it is done, or it halts: it is refused, or

@@ -24,6 +24,7 @@ use crate::dispatch::halt::Attempt;
 use crate::dispatch::held_shards::HeldShards;
 use crate::dispatch::long_commands::Rest;
 use crate::dispatch::long_commands::Rights;
+use crate::dispatch::prepare::Ready;
 use crate::dispatch::{Dispatcher, RestOfQueue};
 use crate::wire::form::{ReplyForm, with_sink};
 use crate::wire::pending::Pending;
@@ -56,9 +57,9 @@ impl Client {
         Ok(())
     }
 
-    /// EXEC, on shards that are held and this node's.
     pub(super) fn execute_queue(
         &mut self,
+        _: Ready,
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Outcome {

@@ -8,7 +8,6 @@ use fulmar_protocol::CommandError;
 use fulmar_script::{Digest, DigestMap, declares_all_keys};
 
 use super::libraries::Libraries;
-use super::priority::Ranks;
 use super::roaming::Roaming;
 use super::watchdog::Watchdog;
 use crate::config::Config;
@@ -32,7 +31,6 @@ pub(crate) struct Scripts {
     pub(super) library_changes: AtomicU64,
     pub(crate) watchdog: Watchdog,
     pub(crate) roaming: Roaming,
-    pub(super) ranks: Ranks,
     pub(super) script_bytes_max: usize,
 }
 
@@ -65,7 +63,6 @@ impl Scripts {
         let bytes_max = SCRIPT_BYTES_MAX.min(config.memory_bytes_max / SCRIPT_DIVISOR);
         Self {
             script_bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
-            ranks: Ranks::new(config.shards),
             ..Self::default()
         }
     }

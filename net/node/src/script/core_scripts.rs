@@ -1,6 +1,7 @@
 //! What one core knows of scripts, and the commands on them.
 
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,8 +19,8 @@ use super::history::History;
 use super::identity::{Identity, Recent};
 use super::interpreters::{Interpreters, Pooled};
 use super::libraries::Libraries;
-use super::priority::Priority;
 use crate::host::Host;
+use crate::shards::contenders::Contenders;
 use crate::wire::pending::Pending;
 
 /// The most CPU time for compiling a script, while its core serves nobody. That is enough for megabytes, but Lua's
@@ -37,11 +38,15 @@ pub(crate) struct CoreScripts<'n> {
     pub(crate) long: History,
     pub(crate) large: History,
     pub(crate) interpreters: Interpreters,
-    pub(crate) priority: Priority<'n>,
+    pub(crate) contenders: Rc<Contenders<'n>>,
 }
 
 impl<'n> CoreScripts<'n> {
-    pub(crate) fn new(shared: &'n Scripts, host: &'n dyn Host) -> Self {
+    pub(crate) fn new(
+        shared: &'n Scripts,
+        host: &'n dyn Host,
+        contenders: Rc<Contenders<'n>>,
+    ) -> Self {
         Self {
             shared,
             host,
@@ -50,7 +55,7 @@ impl<'n> CoreScripts<'n> {
             long: History::default(),
             large: History::default(),
             interpreters: Interpreters::default(),
-            priority: Priority::new(&shared.ranks),
+            contenders,
         }
     }
 

@@ -7,11 +7,9 @@ mod history;
 mod identity;
 pub(crate) mod interpreters;
 mod libraries;
-mod priority;
 pub(crate) mod roaming;
 pub(crate) mod watchdog;
 
 pub(crate) use self::core_scripts::CoreScripts;
 pub(crate) use self::functions::Author;
-pub(crate) use self::priority::Contender;
 pub(crate) use self::roaming::Permit;

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use fulmar_cluster::ShardIndex;
-use fulmar_shard::Now;
+use fulmar_shard::{Now, Placement};
 
+use crate::shards::contenders::{Contender, Contenders};
 use crate::shards::token::Tokens;
 
 /// Whether a script of this node roams.
@@ -37,11 +38,19 @@ impl Drop for Permit {
 }
 
 /// Takes one more shard for the roaming script; false if it must wait.
-pub(crate) fn take_shard(tokens: &mut Tokens<'_>, index: ShardIndex, now: Now) -> bool {
-    if tokens.is_held_long(index) || tokens.is_blocked(index) || !tokens.take_soon(index) {
+pub(crate) fn take_shard(
+    index: ShardIndex,
+    (tokens, contenders): (&mut Tokens<'_>, &Contenders<'_>),
+    placement: &Placement<'_>,
+    now: Now,
+) -> bool {
+    if !tokens.try_take(index) {
+        contenders.wait(Contender::RoamingScript, &index.into(), false);
         return false;
     }
+    contenders.leave(Contender::RoamingScript);
     let shard = tokens.shard(index);
+    shard.settle_intents(None, placement);
     shard.begin_command(now);
     let is_free = shard.reservations.is_empty() && !shard.drain_locks(now);
     if !is_free {

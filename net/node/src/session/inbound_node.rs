@@ -22,7 +22,7 @@ use super::stop::{Served, Stop, stop_for, with_copy};
 use crate::cluster::shared::ControlMessage;
 use crate::cuts::ArrivingCut;
 use crate::dispatch::Dispatcher;
-use crate::dispatch::halt::{Event, Halt};
+use crate::dispatch::halt::Halt;
 use crate::forward::frames::Assembly;
 use crate::forward::lateness::Lateness;
 use crate::forward::remote_nodes::RemoteNodes;
@@ -231,26 +231,16 @@ impl InboundNodeSession {
             Some(stop) => Served { consumed: 0, stop },
             None => self.decode(input, context),
         };
-        let needs_turn = !self.blocked.is_empty() && self.step_blocked(context);
+        self.blocked
+            .retain_mut(|job| job.step(&mut self.client, context).is_err());
         if matches!(served.stop, Stop::NeedInput | Stop::Wait) {
-            if needs_turn || self.deferred.is_busy() && !context.output.is_full() {
+            if self.deferred.is_busy() && !context.output.is_full() {
                 served.stop = Stop::Again;
             } else if !self.deferred.is_empty() {
                 served.stop = commands::try_later(context);
             }
         }
         served
-    }
-
-    /// Whether one of these jobs needs the next turn.
-    fn step_blocked(&mut self, context: &mut Context<'_, '_>) -> bool {
-        let mut needs_turn = false;
-        self.blocked.retain_mut(|job| {
-            let stepped = job.step(&mut self.client, context);
-            needs_turn |= stepped == Err(Event::Turn);
-            stepped.is_err()
-        });
-        needs_turn
     }
 
     fn decode(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {

@@ -4,7 +4,7 @@ use fulmar_cluster::ShardIndex;
 use fulmar_engine::{Database, Rooms, ShareSet, StoreError};
 use fulmar_shard::{StagedChain, Transit, Writes};
 
-use crate::dispatch::halt::{Attempt, Event};
+use crate::dispatch::halt::Attempt;
 use crate::request::{Client, Context};
 
 /// The streamed values of one command.
@@ -70,9 +70,7 @@ impl IncomingBody {
         let Some(shard) = self.shard else {
             return Ok(());
         };
-        if !context.tokens.try_take(shard) {
-            return Err(Event::Turn.into());
-        }
+        context.take_patiently(&shard.into())?;
         let budget = &context.dispatcher.process().budget;
         if let (Some(key), Some(place)) = (self.new_key.take(), self.chains.last_mut()) {
             let held = context.tokens.shard(shard);

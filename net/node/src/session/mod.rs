@@ -30,7 +30,6 @@ use crate::client::service::Service;
 use crate::dispatch::Dispatcher;
 use crate::host::{ConnectionId, Socket};
 use crate::request::{Client, Context};
-use crate::shards::token::Tokens;
 use crate::wire::output::Output;
 
 /// The protocol state of a connection.
@@ -92,7 +91,7 @@ impl Session {
         output: &mut Output,
         dispatcher: &mut Dispatcher<'_>,
     ) -> Served {
-        let mut tokens = Tokens::new(&dispatcher.process().shards);
+        let mut tokens = dispatcher.tokens();
         let context = &mut Context::new(id, &mut tokens, output, dispatcher);
         match self {
             Self::Resp(session) => session.serve(input, context),
@@ -110,7 +109,7 @@ impl Session {
         }
     }
 
-    /// Whether its client's command is being executed by several nodes.
+    /// Whether its client's command is being executed by several nodes or cores.
     pub(crate) fn is_gathering(&self) -> bool {
         self.client().is_some_and(Client::is_gathering)
     }
@@ -123,7 +122,7 @@ impl Session {
         output: &mut Output,
         dispatcher: &mut Dispatcher<'_>,
     ) -> Stop {
-        let mut tokens = Tokens::new(&dispatcher.process().shards);
+        let mut tokens = dispatcher.tokens();
         let context = &mut Context::new(id, &mut tokens, output, dispatcher);
         match self.client_mut().map(|client| client.resume(context)) {
             Some(Err(event)) => stop::stop_for(event, context),
@@ -149,7 +148,7 @@ impl Session {
         dispatcher: &mut Dispatcher<'_>,
         fill: impl FnOnce(Rooms<'_>) -> usize,
     ) {
-        let mut tokens = Tokens::new(&dispatcher.process().shards);
+        let mut tokens = dispatcher.tokens();
         let context = &mut Context::new(id, &mut tokens, output, dispatcher);
         match self {
             Self::Resp(session) => session.fill_value(context, fill),

@@ -14,7 +14,6 @@ use crate::dispatch::flash::READ_AHEAD_COMMANDS;
 use crate::dispatch::{Dispatcher, Prefetched};
 use crate::flash::Waiting;
 use crate::request::Context;
-use crate::shards::token::Tokens;
 
 /// The most arguments of all commands together.
 const ARGS_MAX: usize = 128;
@@ -185,7 +184,7 @@ pub(crate) fn prefetch_single_commands<'i>(
         }
     }
     keys.for_each_shard(|shard| {
-        let mut tokens = Tokens::new(&dispatcher.process().shards);
+        let mut tokens = dispatcher.tokens();
         if dispatcher.may_use(shard) && tokens.try_take(shard) {
             tokens.shard(shard).cache().prefetch(keys.of(shard));
         }

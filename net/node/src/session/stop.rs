@@ -14,9 +14,9 @@ pub(super) const UNPROVEN_OUTPUT_BYTES_MAX: usize = 16 * 1_024;
 pub(crate) enum Stop {
     /// There is no complete command left.
     NeedInput,
-    /// It has used its share of the turn, or a token was taken.
+    /// It has used its share of the turn.
     Again,
-    /// It is in the wait table, or waits for replies of another core, or until its own are sent.
+    /// It is in the wait table or a shard's queue, or waits for replies of another core, or until its own are sent.
     Wait,
     /// It accepts no more commands, and closes when all replies are sent.
     Close,
@@ -48,7 +48,7 @@ pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
         Event::Disk => dispatcher.wait_for_disk(id),
         Event::Tick => dispatcher.wait(Wake::Tick, id),
         Event::Replicas => dispatcher.wait_for_replicas(id),
-        Event::Reply | Event::Element | Event::Rate => {}
+        Event::Shard | Event::Reply | Event::Element | Event::Rate => {}
     }
     Stop::Wait
 }

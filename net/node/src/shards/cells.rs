@@ -1,41 +1,32 @@
-//! All shards of a node, and how its memory budget reaches their engines.
+//! How a node's memory budget reaches the engines of its shards.
 
-use std::ops::Deref;
 use std::sync::Arc;
 
 use fulmar_cluster::ShardIndex;
 use fulmar_engine::Cache;
 use fulmar_shard::{Budget, Engines, Held, Shard};
 
-use super::token::{TokenCell, Tokens};
-
-/// The shards with their tokens.
-pub(crate) struct Cells(Box<[TokenCell]>);
+use super::token::{Cells, Tokens};
 
 impl Cells {
     /// The shards get their memory from `budget`.
-    pub(crate) fn new(mut shards: Vec<Shard>, budget: &Arc<Budget>) -> Arc<Self> {
+    pub(crate) fn with_budget(
+        mut shards: Vec<Shard>,
+        budget: &Arc<Budget>,
+        observer: Option<fn(usize)>,
+    ) -> Arc<Self> {
         shards
             .iter_mut()
             .for_each(|shard| shard.budget = Some(Arc::clone(budget)));
-        let cells = Arc::new(Self(shards.into_iter().map(TokenCell::new).collect()));
+        let cells = Arc::new(Self::new(shards, observer));
         budget.supply(Arc::<Self>::downgrade(&cells));
         cells
     }
 }
 
-impl Deref for Cells {
-    type Target = [TokenCell];
-
-    #[inline]
-    fn deref(&self) -> &[TokenCell] {
-        &self.0
-    }
-}
-
 impl Engines for Cells {
     fn visit(&self, place: usize, work: &mut dyn FnMut(&mut Cache)) {
-        let mut tokens = Tokens::new(self);
+        let mut tokens = Tokens::of_guest(self);
         if tokens.try_take(index_of(place))
             && let Some(cache) = tokens.engine(place)
         {

@@ -29,8 +29,8 @@ const NOT_EXECUTED: usize = usize::MAX;
 /// A message in an inbox.
 pub(crate) enum Message {
     /// Commands to execute. The batch must be sent back.
-    Requests(Batch),
-    Replies(Batch),
+    Requests(Box<Batch>),
+    Replies(Box<Batch>),
 }
 
 /// A command in a batch, and the destination of its reply.
@@ -144,6 +144,13 @@ impl Batch {
 
     pub(crate) fn is_full(&self) -> bool {
         self.bytes.len() >= BATCH_BYTES_MAX
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.bytes.capacity()
+            + self.replies.bytes.capacity()
+            + self.requests.capacity() * size_of::<(Request, usize)>()
     }
 
     /// Number of commands.

@@ -67,6 +67,7 @@ consumers! {
     saver: Option<Box<crate::snapshot::Saver>>,
     copy_sources: crate::transfer::CopySources,
     locks: crate::locks::Locks,
+    intents: crate::intents::Intents,
     flash: Option<std::sync::Arc<crate::Flash>>,
     watches: crate::watch::Watches,
     waiters: crate::waiters::Waiters,

@@ -93,8 +93,7 @@ impl Reader {
         if self.unapplied.is_none() {
             streams.sort_by_key(|(blocks, _)| std::cmp::Reverse(load.position(blocks.stream())));
         }
-        let Some((blocks, items_count)) = streams.last_mut().filter(|_| !process.is_contended(now))
-        else {
+        let Some((blocks, items_count)) = streams.last_mut() else {
             return Ok(Pace::Now);
         };
         let stream = blocks.stream();
@@ -122,8 +121,8 @@ impl Reader {
             return Ok(Pace::Soon);
         }
         let is_busy = |&index: &ShardIndex| {
-            let mut tokens = Tokens::new(&process.shards);
-            if tokens.try_take(index) {
+            let mut tokens = dispatcher.tokens();
+            if dispatcher.take_for_chore(index, &mut tokens) {
                 process.budget.settle(&mut tokens);
                 // What was in memory before may include the reserve.
                 let _reserve = process
@@ -141,7 +140,7 @@ impl Reader {
             load.read_bytes
                 .fetch_add(self.block.len() as u64, Ordering::Relaxed);
         }
-        Ok(Pace::Now)
+        Ok(self.unapplied.map_or(Pace::Now, |_| Pace::Soon))
     }
 
     /// Starts over if a shard wants that, and otherwise finishes.

@@ -12,7 +12,6 @@ use fulmar_shard::{Account, Bug, Charge, Shard};
 use super::work::{Pace, take_all};
 use crate::dispatch::Dispatcher;
 use crate::locks::lock;
-use crate::shards::token::Tokens;
 use crate::snapshots::attempt::{Attempt, backlog_bytes_kept};
 use crate::snapshots::watchdog::{STALLED, Watchdog};
 use crate::snapshots::{Last, State};
@@ -21,8 +20,6 @@ use crate::snapshots::{Last, State};
 /// meanwhile, within these bounds.
 const OVERRUN_DIVISOR: usize = 32;
 const OVERRUN_BYTES: (usize, usize) = (4 << 20, 256 << 20);
-/// While commands wait for several shards, all cores pause in every other period of this length.
-const PERIOD_US: u64 = 128;
 
 /// How long the last snapshot waits for the writes to flash.
 const FLUSH_MS_MAX: u64 = 2_000;
@@ -177,8 +174,9 @@ impl Writer {
     pub(super) fn join(dispatcher: &Dispatcher<'_>) -> Option<Self> {
         let (process, own) = (dispatcher.process(), dispatcher.own_shard());
         let attempt = lock(&process.snapshots.state).attempt.clone();
-        let mut tokens = Tokens::new(&process.shards);
-        let attempt = attempt.filter(|one| !one.is_closed() && tokens.try_take(own))?;
+        let mut tokens = dispatcher.tokens();
+        let attempt = attempt
+            .filter(|one| !one.is_closed() && dispatcher.take_for_chore(own, &mut tokens))?;
         tokens.shard(own).begin_saving(attempt.id, attempt.format);
         Some(Self {
             attempt,
@@ -193,9 +191,8 @@ impl Writer {
             dispatcher.own_shard(),
             dispatcher.now(),
         );
-        let (attempt, mut tokens) = (&*self.attempt, Tokens::new(&process.shards));
-        let is_pausing = || (process.host.clock_us() / PERIOD_US).is_multiple_of(2);
-        if process.is_contended(now) && is_pausing() || !tokens.try_take(own) {
+        let (attempt, mut tokens) = (&*self.attempt, dispatcher.tokens());
+        if !dispatcher.take_for_chore(own, &mut tokens) {
             return Some(Pace::Now);
         }
         if attempt.is_closed() {

@@ -6,7 +6,7 @@ use super::loading::Reader;
 use super::saving::{Writer, lead};
 use crate::dispatch::Dispatcher;
 use crate::locks::lock;
-use crate::script::Contender;
+use crate::shards::contenders::Contender;
 use crate::shards::token::Tokens;
 
 /// When a core must look at its snapshot again.
@@ -58,11 +58,13 @@ impl SnapshotWork {
 
 /// The tokens of all shards, if they are free and no long command is half done.
 pub(super) fn take_all<'n>(dispatcher: &Dispatcher<'n>) -> Option<Tokens<'n>> {
-    let mut tokens = Tokens::new(&dispatcher.process().shards);
+    let mut tokens = dispatcher.tokens();
     let all = ShardMask::first(tokens.shards_count());
-    dispatcher
-        .try_take_all(&mut tokens, &all, Contender::Snapshot)
-        .then_some(())?;
+    if !tokens.try_take_all(all.iter()) {
+        dispatcher.contenders.wait(Contender::Chores, &all, false);
+        return None;
+    }
+    tokens.for_each(|shard| shard.settle_intents(None, dispatcher.placement()));
     let locked_count = all
         .iter()
         .filter(|&shard| tokens.shard(shard).drain_locks(dispatcher.now()))

@@ -25,7 +25,6 @@ use crate::dispatch::held_shards::{HeldShards, serves};
 use crate::host::Clocks;
 use crate::report::collect::report;
 use crate::report::info::render_info;
-use crate::script::Contender;
 use crate::script::roaming::take_shard;
 use crate::script::watchdog::{KILLED, KillSwitch};
 use crate::users::acl_log::{Refusal, RefusedIn};
@@ -327,14 +326,15 @@ impl Caller<'_, '_, '_> {
             let text = "ERR Script attempted to access a key that it did not declare";
             return Err(CommandError::script(text).into());
         }
-        let priority = &self.shards.scripts.priority;
-        if take_shard(self.shards.tokens, shard, self.now) {
-            priority.leave(Contender::RoamingScript);
-            self.memory.include(shard);
-            return Ok(());
-        }
-        priority.wait(Contender::RoamingScript, [shard].into_iter());
-        Err(Stop::Wait)
+        let HeldShards {
+            tokens,
+            scripts,
+            placement,
+            ..
+        } = self.shards;
+        take_shard(shard, (tokens, &scripts.contenders), placement, self.now)
+            .then(|| self.memory.include(shard))
+            .ok_or(Stop::Wait)
     }
 
     /// Whether KEYS or SCAN would miss keys of other nodes.

@@ -16,7 +16,7 @@ use crate::process::Process;
 use crate::script::interpreters::Pooled;
 use crate::script::watchdog::{KILLED, KillSwitch};
 use crate::script::{CoreScripts, Permit};
-use crate::shards::token::Hold;
+use crate::shards::latches::Hold;
 
 /// The time limit while the server is stopping or a failover is waiting.
 const URGENT_US_MAX: u64 = 1_000_000;
@@ -36,7 +36,7 @@ pub(crate) struct Suspended<'n> {
     /// The database that it has selected.
     pub(super) database: Database,
     pub(super) allows_stale: bool,
-    pub(super) permit: Option<Permit>,
+    pub(crate) permit: Option<Permit>,
     pub(super) long_call: Option<LongCall<'n>>,
 }
 

@@ -222,6 +222,7 @@ impl Deletion {
                     Ok(()) if self.lanes[index].part.is_some() => continue,
                     Ok(()) => Event::Step,
                     Err(Halt::Wait(Event::Turn)) => Event::Step,
+                    // If it waits for a shard, it is called earlier.
                     Err(_) => Event::Tick,
                 },
             };

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use fulmar_commands::table::CommandSpec;
 use fulmar_protocol::node::{Encoder, PART_BYTES_MAX};
-use fulmar_shard::{LongRead, Progress, ShardMask};
+use fulmar_shard::{LongRead, Progress};
 
 use super::retry::Retry;
 use crate::dispatch::halt::{Attempt, Event};
@@ -91,11 +91,7 @@ impl Job for LongReply {
                 false => Err(Event::Step.into()),
             };
         };
-        let mut mask = ShardMask::EMPTY;
-        mask.insert(context.dispatcher.placement().place(read.key()).0);
-        if !context.try_take(&mask) {
-            return Err(Event::Step.into());
-        }
+        context.take_patiently(&context.dispatcher.placement().shard_of(read.key()).into())?;
         let dispatcher = &*context.dispatcher;
         let (mut shards, mut part) = (dispatcher.shards(context.tokens, None), Replies::default());
         match with_sink(form.unframed(), &mut part, |sink| {

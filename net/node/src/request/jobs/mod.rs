@@ -15,6 +15,7 @@ pub(crate) mod scan;
 mod shares;
 pub(crate) mod sleep;
 pub(crate) mod slices;
+mod split;
 pub(crate) mod wait;
 pub(crate) mod watching;
 

@@ -194,7 +194,7 @@ pub(crate) fn offer_news(to: &[NodeId], dispatcher: &mut Dispatcher<'_>) {
     }
     let (own, mut tokens) = (
         dispatcher.own_shard(),
-        Tokens::new(&dispatcher.process().shards),
+        Tokens::of_guest(&dispatcher.process().shards),
     );
     let flush = (tokens.take_soon(own)).then(|| tokens.shard(own).delayed_flush);
     if let Some(flush) = flush.filter(|flush| flush.asked_unix_ms > 0) {

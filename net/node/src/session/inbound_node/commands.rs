@@ -245,7 +245,7 @@ impl InboundNodeSession {
         }
         let now = context.dispatcher.now().cluster_time();
         let ranges = ranges_of(args, context.dispatcher);
-        let contender = || context.dispatcher.scripts.priority.defer(context.contender);
+        let contender = || context.dispatcher.contenders.defer(context.id);
         (!(self.deferred).try_push((forwarded, state), args, ranges, now, contender))
             .then(|| try_later(context))
     }
@@ -294,7 +294,7 @@ impl InboundNodeSession {
             };
             stop = stop.or_else(|| answered.err());
             match answered {
-                Ok(true) => context.dispatcher.scripts.priority.leave(command.contender),
+                Ok(true) => context.dispatcher.contenders.leave(command.contender),
                 _ => self.deferred.push(command),
             }
         }
@@ -360,7 +360,9 @@ impl InboundNodeSession {
             Err(Halt::Wait(Event::Turn)) if context.tokens.scripted_count() == 0 => {
                 return Err(Stop::Again);
             }
-            Err(Halt::Wait(Event::Reply)) if context.tokens.scripted_count() == 0 => {
+            Err(Halt::Wait(Event::Reply | Event::Shard))
+                if context.tokens.scripted_count() == 0 =>
+            {
                 return Err(Stop::Wait);
             }
             Err(Halt::Wait(Event::Key | Event::Lock)) => {

@@ -16,7 +16,7 @@ use fulmar_protocol::node::{AS_USER, AS_WAITER};
 use crate::dispatch::Dispatcher;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::request::RunningJob;
-use crate::script::Contender;
+use crate::shards::contenders::Contender;
 use crate::wire::pending::Pending;
 
 /// Beyond either limit the whole connection waits.
@@ -191,7 +191,7 @@ mod tests {
                 &[b"SET", b"a", value],
                 RangeSet::ALL,
                 Time(0),
-                || super::Contender::Deferred(0),
+                || super::Contender::Chores,
             )
         };
         assert!(!push(&vec![0; BYTES_MAX]));

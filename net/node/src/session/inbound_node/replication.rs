@@ -40,11 +40,12 @@ impl InboundNodeSession {
             return Err(self.leave(Goodbye::Protocol, context));
         };
         let shard = header.to.core.core;
-        let is_taken = context.tokens.try_take(shard);
+        let is_taken =
+            context.tokens.try_take(shard) || context.take_patiently(&shard.into()).is_ok();
         if !is_taken || input.len() >= BULK_BYTES {
             context.dispatcher.prefer_replication();
         }
-        is_taken.then_some((header, shard)).ok_or(Some(Stop::Again))
+        is_taken.then_some((header, shard)).ok_or(Some(Stop::Wait))
     }
 
     /// Applies writes of a primary's core to copies on this node, or adds them to their cut. If this must stop before the

@@ -1,0 +1,156 @@
+"""Commands on many shards stay whole and get their turn, and nobody starves beside them."""
+
+import contextlib
+import os
+import random
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+from checks import check
+from cluster import Cluster
+from cluster_data import pipeline
+from harness import raise_nofile_limit, require, rss_bytes, status_field, wait_until
+from keeping.nodes import ONCE
+from redis_py import equal
+from resp import Connection, encode
+from returning.setup import by_role
+
+KEYS = [f"key:{number}" for number in range(40)]
+
+
+@contextlib.contextmanager
+def repeating(port, count, work):
+    """So many clients call `work` again and again. Yields all their results so far."""
+    results, is_over = [], threading.Event()
+
+    def repeat(number):
+        with Connection(port, 60) as link:
+            while not is_over.is_set():
+                results.append(work(link, number))
+
+    with ThreadPoolExecutor(count) as pool:
+        tasks = [pool.submit(repeat, number) for number in range(count)]
+        try:
+            wait_until(lambda: len(results) >= count, 60, "the clients work")
+            yield results
+        finally:
+            is_over.set()
+        for task in tasks:
+            task.result()
+
+
+def transact(link, commands):
+    return pipeline(link, [("MULTI",), *commands, ("EXEC",)])[-1]
+
+
+@check(timeout=120, **ONCE)
+def busy_cores_starve_no_command(context):
+    with context.serve(shards=8, dispatch="message") as server, Connection(server.port, 20) as link:
+        pipeline(link, [("SET", f"bits:{number}", os.urandom(500_000)) for number in range(48)])
+        with repeating(server.port, 48, lambda one, number: pipeline(one, [("BITCOUNT", f"bits:{number}")] * 100)):
+            for count in range(1, 4):
+                equal(transact(link, [("INCR", key) for key in KEYS]), [count] * len(KEYS), "EXEC")
+                equal(link.ok("MGET", *KEYS), [b"%d" % count] * len(KEYS), "MGET")
+                equal(link.ok("EVAL", "return redis.call('EXISTS', unpack(KEYS))", len(KEYS), *KEYS), len(KEYS), "EVAL")
+                equal(link.ok("DBSIZE"), 48 + len(KEYS), "DBSIZE")
+
+
+@check(timeout=60, **ONCE)
+def split_commands_are_never_seen_in_part(context):
+    def change(link, number):
+        if number == 0:
+            require(link.ok("DEL", *KEYS) in (0, len(KEYS)), "DEL finds a part")
+            link.ok("MSET", *(word for key in KEYS for word in (key, 7)))
+        else:
+            equal(len(set(transact(link, [("INCR", key) for key in KEYS]))), 1, "different counts")
+
+    with context.serve(shards=8, dispatch="message") as server, Connection(server.port) as link, repeating(server.port, 3, change):
+        for _ in range(500):
+            equal(len(set(link.ok("MGET", *KEYS))), 1, "different values")
+            require(link.ok("EXISTS", *KEYS) in (0, len(KEYS)), "EXISTS finds a part")
+
+
+@check(timeout=120, **ONCE)
+def time_stands_still_in_a_split_transaction(context):
+    def near_deadline(link, number):
+        keys = [f"{number}:{key}" for key in KEYS[:16]]
+        ms = random.randrange(1, 8)
+        begin, then = random.choice([(("PEXPIRE", ms), ("PERSIST",)), (("PEXPIRE", 99_000), ("PTTL",)),
+                                     (("HPEXPIRE", ms, "FIELDS", 1, "field"), ("HGET", "field"))])
+        transact(link, [(name, key, *rest) for key in keys for name, *rest in (("HSET", "field", 1), begin)])
+        replies = transact(link, [(then[0], key, *then[1:]) for key in keys])
+        require(len(set(replies)) == 1, f"{then[0]} gives {replies}")
+
+    with context.serve(shards=8, dispatch="message") as server, repeating(server.port, 2, near_deadline), \
+            Connection(server.port) as link:
+        for _ in range(500):
+            near_deadline(link, "main")
+
+
+@check(timeout=60, **ONCE)
+def a_client_that_is_killed_during_a_split_command_goes(context):
+    with context.serve(shards=8, dispatch="message") as server, Connection(server.port) as link:
+        for _ in range(30):
+            with Connection(server.port) as victim:
+                victim.send(encode("EXISTS", *KEYS) * 1_000)
+                victim.reply()
+                link.ok("CLIENT", "KILL", "TYPE", "normal")
+        wait_until(lambda: b"connected_clients:1\r" in link.ok("INFO", "clients"), 10, "all are gone", 0.1)
+
+
+@check(timeout=60, **ONCE)
+def a_split_transaction_moves_a_large_key_to_another_share(context):
+    with context.serve(shards=8, dispatch="message") as server, Connection(server.port) as link:
+        link.ok("SHARE", "SET", "other", "DB", 1)
+        link.ok("SADD", "large", *(f"member:{number}" for number in range(10_000)))
+        link.ok("DEBUG", "SLEEP", 0.3)
+        equal(transact(link, [*(("INCR", key) for key in KEYS), ("MOVE", "large", 1)]), [1] * (len(KEYS) + 1), "EXEC")
+
+
+@check(timeout=120, **ONCE)
+def many_split_reads_stay_within_the_limit(context):
+    raise_nofile_limit(4_000)
+    with context.serve(shards=8, dispatch="message", max_memory="64MiB") as server, contextlib.ExitStack() as stack:
+        links, value = [stack.enter_context(Connection(server.port, 60)) for _ in range(1_500)], bytes(3_500)
+        pipeline(links[-1], [("SET", number, value) for number in range(100)])
+        command = encode("MGET", *range(100))
+        for link in links:
+            link.send(command)
+        require(all(link.reply() == [value] * 100 for link in links), "a reply is wrong")
+        peak_mib = status_field(server.process.pid, "VmHWM") >> 20
+        require(peak_mib <= 64 + 24 + 8 * 12, f"{peak_mib} MiB were resident")
+
+
+@check(timeout=120, **ONCE)
+def spare_batches_do_not_grow_with_the_pairs_of_cores(context):
+    shards_count = 32
+    with context.serve(shards=shards_count, dispatch="message", max_memory="256MiB") as server, Connection(server.port) as link:
+        pipeline(link, [("SET", number, os.urandom(15_000)) for number in range(500)])
+        before = rss_bytes(server.process.pid)
+        for _ in range(200):
+            with Connection(server.port) as reader:
+                for _ in range(6):
+                    misses = [("GET", f"missing:{number}") for number in random.sample(range(500), random.randrange(80))]
+                    pipeline(reader, misses + [("GET", number) for number in random.sample(range(500), 3)] * 16)
+        grown_mib = (rss_bytes(server.process.pid) - before) >> 20
+        require(grown_mib <= 5 * shards_count, f"reads have left {grown_mib} MiB")
+        context.note(f"reads have left {grown_mib} MiB")
+
+
+@check(timeout=120, **ONCE)
+def a_drain_ends_beside_long_commands(context):
+    with Cluster(context, 3, layout="whole") as cluster:
+        primary, _, standby = by_role(cluster)
+        primary.call("ZADD", "today", *(word for number in range(50_000) for word in (1, number)), timeout=30)
+        with repeating(standby.port, 3, lambda link, total: link.call("ZUNIONSTORE", total, 2, total, "today")) as replies:
+            primary.terminate()
+        equal(sum(int(standby.call("ZSCORE", total, 1) or 0) for total in range(3)), replies.count(50_000), "confirmed sums")
+
+
+@check(timeout=60, **ONCE)
+def a_transaction_that_deletes_its_user_gets_its_reply(context):
+    with context.serve() as server, Connection(server.port, 30) as link:
+        link.ok("ACL", "SETUSER", "setup", "on", ">sesame", "~*", "+@all")
+        link.ok("AUTH", "setup", "sesame")
+        equal(transact(link, [("ACL", "DELUSER", "setup"), ("EVAL", "for i = 1, 30000000 do end return 2", 0)]), [1, 2], "EXEC")
+        require(link.is_closed(), "the connection stays")
