@@ -51,7 +51,7 @@ impl<'n> Dispatcher<'n> {
             let mut tokens = self.tokens();
             if tokens.hold(self.own) != Hold::Brief {
                 // As a whole it can get BUSY.
-                split.abort();
+                split.give_up();
             }
             if split.is_over() {
                 ended.push(split.origin.1);
@@ -71,7 +71,7 @@ impl<'n> Dispatcher<'n> {
         match split.decision() {
             Decision::Open => self
                 .open_part(split, shard, &mut tokens)
-                .unwrap_or_else(|_| split.abort()),
+                .unwrap_or_else(|_| split.give_up()),
             Decision::Committed => split.finish(tokens.shard(shard), &self.placement),
             Decision::Aborted => {}
         }
@@ -107,7 +107,7 @@ impl<'n> Dispatcher<'n> {
         if !split.is_write {
             split.execute(shard, &self.placement, now);
         } else if !self.can_split_writes() {
-            split.abort();
+            split.give_up();
         }
         Ok(())
     }

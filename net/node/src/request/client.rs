@@ -100,8 +100,8 @@ pub(crate) struct Client {
     pub(super) receipt: Option<Box<DueReceipt>>,
     /// A [long reply](super::jobs::long_reply) to its present command was given up.
     pub(crate) reads_at_once: bool,
-    /// Its present command was [split](super::jobs::split), and aborted.
-    pub(super) avoids_split: bool,
+    /// How often its present command was [split](super::jobs::split), and aborted.
+    pub(super) aborts_count: u8,
     /// Set while a command is executed that may wait for an element.
     pub(crate) waiter: Option<Arc<Waiter>>,
     /// What that command has left with [`Steps::Blocked`](fulmar_shard::Steps).
@@ -179,7 +179,7 @@ impl Client {
             meter: Meter::default(),
             receipt: None,
             reads_at_once: false,
-            avoids_split: false,
+            aborts_count: 0,
             waiter: None,
             resolved: Box::default(),
             has_used_links: false,

@@ -211,7 +211,7 @@ impl Client {
     /// Does what follows a request, unless that has further steps.
     fn finish(&mut self, context: &mut Context<'_, '_>) {
         if self.waiting.is_none() {
-            (self.reads_at_once, self.avoids_split) = (false, false);
+            (self.reads_at_once, self.aborts_count) = (false, 0);
             self.state
                 .write_id
                 .take_if(|_| self.state.last_command != Some(CommandId::WRITEID));

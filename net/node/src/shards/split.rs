@@ -60,6 +60,7 @@ pub(crate) struct Split {
     first_deadline_ms: AtomicU64,
     committed_at: OnceLock<Now>,
     pub(crate) us: AtomicU64,
+    is_given_up: AtomicBool,
     is_over: AtomicBool,
 }
 
@@ -106,6 +107,7 @@ impl Split {
             first_deadline_ms: AtomicU64::new(u64::MAX),
             committed_at: OnceLock::new(),
             us: AtomicU64::new(0),
+            is_given_up: AtomicBool::new(false),
             is_over: AtomicBool::new(false),
         }
     }
@@ -174,7 +176,7 @@ impl Split {
             })
     }
 
-    /// Executes a part that has been prepared, unless that is done. It stops at a read that fails or is too long, and aborts.
+    /// Executes a part that has been prepared, unless that is done. It stops at a read that fails or is too long, and gives up.
     pub(crate) fn execute(&self, shard: &mut Shard, placement: &Placement<'_>, now: Now) {
         let (replies, ends) = &mut *lock(&self.parts[self.part_of(shard.index())].output);
         for (spec, args, key) in self.commands_of(shard.index()).skip(ends.len()) {
@@ -196,7 +198,7 @@ impl Split {
             ends.push(replies.bytes.len());
             if !self.is_write && (outcome != Outcome::Done || replies.bytes.len() > PART_BYTES_MAX)
             {
-                self.abort();
+                self.give_up();
                 break;
             }
         }
@@ -210,7 +212,7 @@ impl Split {
         if self.reply_bytes.fetch_add(bytes, Relaxed) + bytes <= CORE_BYTES_MAX {
             self.own_reply_bytes.fetch_add(bytes, Relaxed);
         } else {
-            self.abort();
+            self.give_up();
             replies.bytes = Vec::new();
             self.reply_bytes.fetch_sub(bytes, Relaxed);
         }
@@ -248,6 +250,16 @@ impl Split {
         }) && self.is_write;
         self.is_over.store(!goes_on, Release);
         goes_on
+    }
+
+    /// Aborts it for a reason that another attempt would meet again.
+    pub(crate) fn give_up(&self) {
+        self.is_given_up.store(true, Relaxed);
+        self.abort();
+    }
+
+    pub(crate) fn is_given_up(&self) -> bool {
+        self.is_given_up.load(Relaxed)
     }
 
     fn decide(&self, decision: Decision) -> bool {

@@ -20,6 +20,8 @@ use crate::wire::replies::Replies;
 
 /// So few shards are held for little more than their own parts, which costs less than splitting.
 const UNSPLIT_SHARDS_MAX: usize = 2;
+/// Then it runs unsplit. Such commands exclude each other, so a few percent of them would slow down 64 cores to 6.
+const ABORTS_MAX: u8 = 3;
 /// The arguments are copied.
 const SPLIT_BYTES_MAX: usize = 256 << 10;
 /// So do some commands on streams. Time stands still in a transaction, but each part reads at its own.
@@ -48,7 +50,8 @@ impl Client {
             && shards.iter().nth(1).is_some()
             && self.origin == Origin::Resp
             && self.is_movable(request, context)
-            && !(self.avoids_split || self.mode().reads_replicas || Bug::ReservesNoShards.is_on())
+            && self.aborts_count < ABORTS_MAX
+            && !(self.mode().reads_replicas || Bug::ReservesNoShards.is_on())
             && self.state.write_id.is_none()
             && dispatcher.disk.is_none();
         let are_idle = || {
@@ -148,7 +151,11 @@ impl Job for Splitting {
                 .chain(self.split.args().take_while(|_| spec.id != CommandId::EXEC)),
         );
         if self.split.decision() == Decision::Aborted {
-            client.avoids_split = true;
+            client.aborts_count += if self.split.is_given_up() {
+                ABORTS_MAX
+            } else {
+                1
+            };
             client.begin(Retry::new(spec, Pending::of(&args), Event::Turn), form);
             return Ok(());
         }
