@@ -42,6 +42,9 @@ struct Arguments {
     /// Run a busy cluster of three without faults for this long, to measure the simulator
     #[arg(long, value_name = "SECONDS")]
     busy: Option<u64>,
+    /// Run one server with so many busy cores, and print how much it serves
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=64), conflicts_with = "busy")]
+    cores: Option<u16>,
 }
 
 /// The sums of all runs.
@@ -98,7 +101,8 @@ fn main() -> ExitCode {
         }
     }
     totals.print(first, cpu_time());
-    let is_usual = arguments.with.is_none() && arguments.busy.is_none();
+    let is_usual =
+        arguments.with.is_none() && arguments.busy.is_none() && arguments.cores.is_none();
     let idle = totals
         .tally
         .idle_checkers(if is_usual { totals.seeds } else { 0 });
@@ -159,8 +163,18 @@ fn cpu_time() -> Duration {
 fn run_seed(seed: u64, arguments: &Arguments) -> Report {
     let busy = |seconds: u64| Plan::busy(seed, seconds.saturating_mul(1_000));
     let mut plan = arguments.busy.map_or_else(|| Plan::new(seed), busy);
+    plan = arguments
+        .cores
+        .map_or(plan, |cores| Plan::crowded(seed, cores));
     plan.bug = arguments.bug;
     let report = run_or_exit(&plan, seed);
+    if let Some(cores) = arguments.cores {
+        let (held_us, worked_us) = report.held_us;
+        println!(
+            "{cores} cores: {} rounds; shards were held for {held_us} us, for {worked_us} us of work",
+            report.rounds_count
+        );
+    }
     let mut shown = report.finding.clone();
     if let Some(finding) = &report.finding {
         println!("seed {seed}: {finding}");

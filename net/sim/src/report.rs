@@ -25,6 +25,10 @@ pub struct Report {
     pub turns_count: u64,
     /// The replies that clients got.
     pub replies_count: u64,
+    /// The rounds that a [crowd](crate::Plan::crowded) has ended in time.
+    pub rounds_count: u64,
+    /// For how long shards were held, summed over them; and the work that was done meanwhile.
+    pub held_us: (u64, u64),
     /// A hash of all bytes that were sent, with their times.
     pub trace_hash: u64,
     /// What was judged and excused.

@@ -21,6 +21,19 @@ fn fixed_seeds_keep_all_promises() {
 }
 
 #[test]
+fn busy_cores_share_the_work_of_commands_on_many_keys() {
+    let [one, many] = [1, 16].map(|cores| run(&Plan::crowded(1, cores)));
+    let (held_us, worked_us) = many.held_us;
+    assert_eq!(many.finding, None);
+    assert!(
+        many.rounds_count >= 10 * one.rounds_count,
+        "{} rounds",
+        many.rounds_count
+    );
+    assert!(held_us <= 2 * worked_us, "{held_us} us for {worked_us}");
+}
+
+#[test]
 fn each_excuse_cites_the_docs() {
     for (excuse, page, words) in Excuse::ALL {
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -6,6 +6,7 @@ mod batches;
 mod caching;
 mod channels;
 mod connection;
+mod crowd;
 pub(crate) mod documents;
 mod events;
 mod expiry;
@@ -117,6 +118,14 @@ pub(crate) enum Workload {
     /// Blocks on them.
     Consumer,
     LongScripts,
+    /// Sends pipelines without a pause.
+    Crowd {
+        has_mgets: bool,
+    },
+    /// Needs many shards beside these.
+    ManyShards,
+    /// Reads and writes groups of keys that others use too.
+    Groups,
     /// Keeps the memory full.
     Filler,
     /// Writes values from which dictionaries are learnt.
@@ -232,6 +241,9 @@ impl Workload {
             Self::Producer => queues::produce(client).await,
             Self::Consumer => queues::consume(client).await,
             Self::LongScripts => load::long_scripts(client).await,
+            Self::Crowd { has_mgets } => crowd::keep_busy(client, has_mgets).await,
+            Self::ManyShards => crowd::use_many_shards(client).await,
+            Self::Groups => crowd::share_a_group(client).await,
             Self::Documents => documents::write_and_read(client).await,
             Self::Tenant => shares::write_within_minimum(client).await,
             Self::ShareRules => shares::change_rules(client).await,

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell, RefMut};
 
 use crate::checkers::{Checkers, Finding, Verdict, Violation};
-use crate::kernel::{Kernel, MS};
+use crate::kernel::{Kernel, MS, thread};
 use crate::plan::{Plan, Setup};
 use crate::report::Report;
 
@@ -14,6 +14,7 @@ pub(crate) struct Scene {
     /// When clients begin no further rounds.
     pub(crate) end_at: Cell<u64>,
     pub(super) replies_count: Cell<u64>,
+    pub(super) rounds_count: Cell<u64>,
     checkers: RefCell<Checkers>,
     finding: RefCell<Option<Finding>>,
 }
@@ -25,6 +26,7 @@ impl Scene {
             setup: plan.setup.clone(),
             end_at: Cell::new(0),
             replies_count: Cell::new(0),
+            rounds_count: Cell::new(0),
             checkers: RefCell::new(Checkers::new(plan)),
             finding: RefCell::default(),
         }
@@ -72,6 +74,8 @@ impl Scene {
             simulated_ms: self.kernel.now() / MS,
             turns_count,
             replies_count: self.replies_count.get(),
+            rounds_count: self.rounds_count.get(),
+            held_us: thread::take_held_us(),
             trace_hash: self.kernel.lock().trace_hash(),
         }
     }

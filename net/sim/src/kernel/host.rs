@@ -33,6 +33,8 @@ pub(crate) struct SimHost {
     boot_ms: u64,
     compresses_early: bool,
     brief_work_max: usize,
+    times_holds: bool,
+    read_us: u64,
 }
 
 impl SimHost {
@@ -45,6 +47,8 @@ impl SimHost {
             boot_ms,
             compresses_early: setup.compression == Compression::Early,
             brief_work_max: setup.brief_work_max,
+            times_holds: setup.times_holds,
+            read_us: if setup.is_crowded { 0 } else { READ_US },
         }
     }
 }
@@ -52,6 +56,10 @@ impl SimHost {
 impl Host for SimHost {
     fn compresses_early(&self) -> bool {
         self.compresses_early
+    }
+
+    fn hold_observer(&self) -> Option<fn(usize)> {
+        self.times_holds.then_some(thread::hold)
     }
 
     fn brief_work_max(&self) -> usize {
@@ -92,7 +100,7 @@ impl Clocks for SimHost {
     }
 
     fn clock_us(&self) -> u64 {
-        self.boot_ms * MS + self.kernel.now() + thread::owe(READ_US)
+        self.boot_ms * MS + self.kernel.now() + thread::owe(self.read_us)
     }
 
     fn unix_time(&self) -> Duration {

@@ -74,6 +74,8 @@ pub(crate) struct Kernel {
 pub(crate) struct State {
     clock: Arc<AtomicU64>,
     pub(crate) rng: Rng,
+    /// Delays have no outliers.
+    pub(crate) is_steady: bool,
     /// By time, then by the order in which they were added.
     events: BTreeMap<(u64, u64), Event>,
     events_count: u64,
@@ -112,6 +114,7 @@ impl Kernel {
             clock: Arc::clone(&clock),
             machines: machines.collect(),
             rng,
+            is_steady: false,
             events: BTreeMap::new(),
             events_count: 0,
             cuts: Default::default(),
@@ -181,6 +184,7 @@ impl State {
     /// Mostly up to `usual_us`, but now and then far more, as on a busy machine.
     pub(crate) fn jitter(&mut self, usual_us: u64) -> u64 {
         let most_us = match self.rng.u32(..1_000) {
+            _ if self.is_steady => usual_us,
             0 => 300 * usual_us,
             1..30 => 20 * usual_us,
             _ => usual_us,

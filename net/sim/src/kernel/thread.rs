@@ -1,6 +1,7 @@
 //! A node's thread, as a coroutine. Its work takes virtual time, during which it keeps its tokens and all others go on.
 //!
-//! Work is counted as it is done, and paid for when the thread next reads its clock, sends, or ends its turn.
+//! Work is counted as it is done, and paid for when the thread next reads its clock, sends, or ends its turn; in some
+//! runs also when it takes or releases a token.
 
 use std::cell::Cell;
 use std::ptr::NonNull;
@@ -20,6 +21,7 @@ pub(crate) const BUSY_US_MIN: u64 = MS;
 thread_local! {
     static RUNNING: Cell<Option<NonNull<Yielder<(), Break>>>> = const { Cell::new(None) };
     static OWED_US: Cell<u64> = const { Cell::new(0) };
+    static HELD_US: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
     static ELEMENT_US: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -100,4 +102,27 @@ pub(super) fn catch_up() {
     if owe(0) >= BUSY_US_MIN {
         give_way(Break::Work(take_owed_us()));
     }
+}
+
+/// Lets it pass however short it is, while the thread has so many tokens.
+pub(super) fn hold(tokens_count: usize) {
+    if RUNNING.get().is_some()
+        && let us @ 1.. = take_owed_us()
+    {
+        let (held_us, worked_us) = HELD_US.get();
+        HELD_US.set((
+            held_us + us * tokens_count as u64,
+            worked_us + us * u64::from(tokens_count > 0),
+        ));
+        give_way(if us < BUSY_US_MIN / 4 {
+            Break::Idle(us)
+        } else {
+            Break::Work(us)
+        });
+    }
+}
+
+/// See [`Report::held_us`](crate::Report::held_us).
+pub(crate) fn take_held_us() -> (u64, u64) {
+    HELD_US.take()
 }

@@ -1,5 +1,6 @@
 //! What a run consists of. A seed yields a plan, and the plan alone decides the run.
 
+mod crowd;
 mod faults;
 mod shrink;
 
@@ -11,6 +12,7 @@ use fulmar_engine::Eviction;
 use fulmar_node::{Dispatch, Minority};
 use fulmar_shard::Bug;
 
+pub(crate) use self::crowd::CROWD_PER_CORE;
 pub(crate) use self::faults::{Fault, FaultKind};
 pub use self::shrink::shrink;
 use crate::checkers::invalidations::CACHED_COUNT;
@@ -18,7 +20,7 @@ use crate::clients::Workload;
 use fulmar_cluster::coordinator::timing::LOADING_WAIT_MS;
 
 /// The bugs that this simulator must find. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
-pub const BUGS: [(Bug, &str); 32] = [
+pub const BUGS: [(Bug, &str); 34] = [
     (Bug::WritesIntoOpenCut, "Transfers"),
     (Bug::WaitsForQuorumForEver, ""),
     (Bug::WaitsAddUp, ""),
@@ -49,6 +51,8 @@ pub const BUGS: [(Bug, &str); 32] = [
     (Bug::HidesLackOfRoom, "Filler"),
     (Bug::IgnoresMinimums, "Filler"),
     (Bug::ForgetsInvalidations, "Partition"),
+    (Bug::ReservesNoShards, "Crowd"),
+    (Bug::IgnoresIntents, "Crowd"),
     (Bug::IgnoresLateCopies, "loads_after_crash: true"),
     (
         Bug::LeadsWithoutData,
@@ -106,6 +110,10 @@ pub(crate) struct Setup {
     pub(crate) element_us: u64,
     /// With little, even commands on small keys are long ones.
     pub(crate) brief_work_max: usize,
+    /// A core is interrupted whenever it takes or releases a token, so that others find it taken for as long as it is.
+    pub(crate) times_holds: bool,
+    /// All cores serve a crowd. The machine has no outliers, and reading its clock is free.
+    pub(crate) is_crowded: bool,
     pub(crate) has_core_ports: bool,
     pub(crate) has_key_events: bool,
     /// The first nodes begin at format level 1, and are upgraded when they restart.
@@ -216,6 +224,21 @@ impl Plan {
         {
             setup.brief_work_max = setup.brief_work_max.max(512);
         }
+        if rng.u8(..20) == 0 {
+            return Self::any_crowd(rng);
+        }
+        setup.times_holds = rng.bool();
+        let keeps_all = !setup.is_memory_full
+            && !setup.is_unruly
+            && setup.flash.is_none()
+            && (!setup.is_cluster || faults.is_empty());
+        if setup.is_one_server() && keeps_all {
+            clients.extend((0..4).map(|_| Client {
+                workload: Workload::Groups,
+                seed: rng.u64(..),
+                pause_ms: 100,
+            }));
+        }
         let duration_ms = last_ms.map_or(3_000, |ms| ms + 1_500);
         clients
             .iter_mut()
@@ -295,6 +318,8 @@ impl Setup {
                 pick(rng, &Eviction::ALL)
             },
             tenant_policy: None,
+            times_holds: false,
+            is_crowded: false,
             compression: Compression::Auto,
             flash: None,
             is_memory_full: kind < 3 && nodes_count <= 3,
@@ -393,7 +418,8 @@ pub(crate) fn pick<T: Clone>(rng: &mut Rng, choices: &[T]) -> T {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:?}", self.setup)?;
-        let workloads: Vec<_> = self.clients.iter().map(|client| client.workload).collect();
+        let mut workloads: Vec<_> = self.clients.iter().map(|client| client.workload).collect();
+        workloads.dedup_by(|one, _| matches!(one, Workload::Crowd { .. }));
         write!(f, "clients for {} ms: {workloads:?}", self.duration_ms)?;
         for Fault {
             at_ms,

@@ -51,6 +51,7 @@ struct World<'n> {
 /// Runs a plan to its end or to its first finding.
 pub fn run(plan: &Plan) -> Report {
     let kernel = Kernel::new(plan.seed);
+    kernel.lock().is_steady = plan.setup.is_crowded;
     follow_clock(&kernel);
     probe::take_evicted();
     let mut world = World {
@@ -106,6 +107,7 @@ impl World<'_> {
             flash: None,
             has_core_ports: false,
             element_us: 0,
+            times_holds: false,
             brief_work_max: usize::MAX / 2,
             busy_ms: 0,
             snapshot_ms: None,

@@ -101,6 +101,7 @@ impl Process {
             let listeners = listeners(kernel, setup, ip, (index < cores).then_some(index));
             let (node, kernel) = (Rc::clone(&node), kernel.clone());
             kernel.lock().after(0, Due::Turn(id));
+            let takes_any = !setup.times_holds && cores > 1 && index < cores;
             let mut thread = Thread::new(setup.element_us, move || {
                 let core = node.core(index.into(), SimBackend::new(&kernel, id), listeners);
                 // All cores are open before the first one turns.
@@ -108,7 +109,7 @@ impl Process {
                 run_core(core, &kernel, id, || {
                     let rng = &mut kernel.lock().rng;
                     let shard = ShardIndex(if rng.bool() { index } else { rng.u16(..cores) });
-                    (cores > 1 && index < cores && rng.bool()).then(|| node.take_shard(shard))?
+                    (takes_any && rng.bool()).then(|| node.take_shard(shard))?
                 });
             });
             thread.resume();
@@ -250,7 +251,7 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
         is_protected: false,
         shards: launch.cores,
         cpus: vec![0],
-        are_pinned: false,
+        are_pinned: setup.is_crowded,
         databases: if setup.is_cluster { 1 } else { 3 },
         memory_bytes_max: setup.shard_bytes(launch.is_restart) * u64::from(launch.cores),
         return_after_ms: Some(1_000),
@@ -278,7 +279,7 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
         hot_key_rps: 10,
         hot_copy_ms: setup.hot_copy_ms,
         client_buffer_bytes_max: 16 << 20,
-        clients_max: 1_000,
+        clients_max: 2_000,
         dispatch: setup.dispatch,
         io: None,
         cluster: setup
