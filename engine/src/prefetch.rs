@@ -39,6 +39,13 @@ impl Intent {
                 std::arch::asm!("prefetchw [{}]", in(reg) address, options(nostack, readonly, preserves_flags));
             };
         }
+        #[cfg(all(target_arch = "aarch64", not(miri)))]
+        if self == Self::Write {
+            // SAFETY: as in `prefetch_line`.
+            return unsafe {
+                std::arch::asm!("prfm pstl1keep, [{}]", in(reg) address, options(nostack, readonly, preserves_flags));
+            };
+        }
         prefetch_line(address);
     }
 }
@@ -51,6 +58,10 @@ pub(crate) fn prefetch_line(address: *const u8) {
     unsafe {
         std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
     }
-    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
+    #[cfg(all(target_arch = "aarch64", not(miri)))]
+    // SAFETY: the same.
+    unsafe {
+        std::arch::asm!("prfm pldl1keep, [{}]", in(reg) address, options(nostack, readonly, preserves_flags));
+    }
     let _ = address;
 }
