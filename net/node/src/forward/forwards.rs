@@ -813,6 +813,10 @@ impl Forwards {
         let connection = forward.destination.connection.index() as u64;
         let spread = connection % (RETRY_MS_MAX - RETRY_MS_MIN + 1);
         forward.retry_at = now.plus_ms(RETRY_MS_MIN + spread);
+        if forward.is_inquiry() {
+            // If this node answers it next, that must not pass for an answer of the last one asked.
+            forward.epoch_sent = Epoch(0);
+        }
         self.delayed.push(forward.destination);
         self.waiting.push_back(forward);
     }

@@ -474,19 +474,44 @@ fn at_the_deadline_clients_are_told_what_is_known() {
     assert_eq!(failed, expected);
 }
 
+fn with_a_write_in_doubt() -> Forwards {
+    let (mut forwards, mut write) = (Forwards::new(1 << 20, 7), forward(0, false));
+    (write.id, write.args) = (
+        Some(CommandId::named("incr")),
+        Pending::of(&[b"INCR", b"key"]),
+    );
+    forwards.enter(&write);
+    let id = forwards.reserve();
+    forwards.name_write(id, &mut write, Time(0));
+    forwards.put(id, write, Epoch(5));
+    forwards.give_up(true, Time(50), |_| true);
+    forwards
+}
+
+#[test]
+fn only_the_primary_that_got_a_write_can_say_that_nobody_has_read_it() {
+    for has_failed_over in [false, true] {
+        let mut forwards = with_a_write_in_doubt();
+        let inquiry = forwards.take_waiting().pop_front().expect("an inquiry");
+        let id = put(&mut forwards, inquiry, 5);
+        let inquiry = if has_failed_over {
+            forwards.give_up(true, Time(60), |_| true);
+            forwards.take_waiting().pop_front()
+        } else {
+            forwards.take(id)
+        };
+        let no_receipt = Reply::Bytes(b":1000\r\n".into());
+        forwards.leave(&inquiry.expect("it is kept"), no_receipt);
+        forwards.resolve_doubts(Time(100));
+        let write = &forwards.take_waiting()[0];
+        assert_eq!(write.may_be_executed(), has_failed_over);
+    }
+}
+
 #[test]
 fn an_inquiry_outlasts_a_busy_script_and_proves_only_what_its_node_remembers() {
     for (known_ms, is_sent_again) in [(101, true), (100, false)] {
-        let (mut forwards, mut write) = (Forwards::new(1 << 20, 7), forward(0, false));
-        (write.id, write.args) = (
-            Some(CommandId::named("incr")),
-            Pending::of(&[b"INCR", b"key"]),
-        );
-        forwards.enter(&write);
-        let id = forwards.reserve();
-        forwards.name_write(id, &mut write, Time(0));
-        forwards.put(id, write, Epoch(5));
-        forwards.give_up(true, Time(50), |_| true);
+        let mut forwards = with_a_write_in_doubt();
         for answer in ["-BUSY script\r\n".to_owned(), format!(":{known_ms}\r\n")] {
             let inquiry = forwards.take_waiting().pop_front().expect("an inquiry");
             forwards.leave(&inquiry, Reply::Bytes(answer.into()));
