@@ -25,7 +25,7 @@ use pieces::Arriving;
 use pins::Pins;
 use std::cell::RefCell;
 
-use crate::{Change, Charge, Effect, Now, Shard};
+use crate::{Cause, Change, Charge, Effect, KeyEvent, Now, Shard};
 
 pub(crate) use held_writes::HeldWrites;
 use names::Names;
@@ -45,6 +45,8 @@ pub(crate) struct Replica {
     /// Those that it had before its late copies got their present primary.
     pub(crate) former_labels: Labels,
     merge_charge: Option<Charge>,
+    /// That charge, when the node last had room.
+    granted_merge_bytes: usize,
     hints: Hints,
     /// Long values that are arriving, by the number of their stage.
     stages: Vec<Option<Arriving>>,
@@ -76,6 +78,9 @@ impl Replica {
     pub(crate) fn log(&mut self, change: Change<'_>, cache: &mut Cache, now: Now) {
         match change {
             Change::Key(key, cause, effect) => {
+                if cause == Cause::Command(Some(KeyEvent::Del)) {
+                    self.track_deletion(key, cache);
+                }
                 self.log_write(cache, key, (effect, Intent::of(cause)), now);
             }
             Change::Flush(database) => {
@@ -176,6 +181,7 @@ impl Shard {
             labels: Labels::default(),
             former_labels: Labels::default(),
             merge_charge: None,
+            granted_merge_bytes: 0,
             hints: Hints::default(),
             stages: Vec::new(),
             pins: Pins::default(),

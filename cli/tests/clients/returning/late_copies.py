@@ -79,6 +79,21 @@ def a_file_with_unmerged_jobs_is_kept(context):
 
 
 @check(timeout=100, **ONCE)
+def deleted_keys_stay_gone_after_too_many_writes_to_remember(context):
+    keys = [f"{{a}}{number}" for number in range(200)]
+    for command, restored_count in ((("SET", 1), 100), (("DEL",), 0)):
+        with saving_cluster(context, 3, replicas=0, eviction="noeviction", max_memory="64MiB") as cluster:
+            late, other, _ = by_role(cluster, "a")
+            write(late, (("SET", key, 1) for key in keys))
+            go_on_without(cluster, late)
+            flood = ((command[0], f"{{a}}{number:0500}", *command[1:]) for number in range(10_000))
+            write(other, [("DEL", *keys[:50]), *flood, ("DEL", *keys[50:100])])
+            bring_back(cluster, late)
+            equal([other.call("EXISTS", *keys[:100]), other.call("EXISTS", *keys[100:])], [0, restored_count], "deleted keys, and others")
+            require(kept_file(late), "the file is overwritten")
+
+
+@check(timeout=100, **ONCE)
 def a_gap_outlasts_a_further_failover(context):
     """Both copies die, and then the node that went on empty. Its replica still knows what was deleted."""
     with saving_cluster(context, 5, layout="whole") as cluster:

@@ -127,6 +127,8 @@ pub const GAPS_MAX: usize = 4;
 pub const TRACKED_MS: u64 = 15 * 60_000;
 /// How long they are tracked if it went on empty or half filled.
 pub const TRACKED_EMPTY_MS: u64 = 24 * 60 * 60_000;
+/// How long deletions of protected keys are tracked.
+pub const TRACKED_DELETIONS_MS: u64 = 7 * TRACKED_EMPTY_MS;
 /// How often the ages of gaps are looked at.
 pub const TRACKING_CHECKED_MS: u64 = 1_000;
 /// The changed keys that a core writes into a snapshot, at most.

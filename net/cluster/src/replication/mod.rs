@@ -56,7 +56,7 @@ pub use limits::{
     SET_BYTES_MAX, SET_PARTS_MAX,
 };
 pub use log::{Log, LogEntry, LogKind, LogOffset};
-pub use merge::{KeyChange, MergeStore, Reach, Scope, SendMerge};
+pub use merge::{Forgotten, KeyChange, MergeStore, Reach, Scope, SendMerge};
 pub use message::{
     Address, Control, ControlSink, CopyPosition, Entry, EntryKind, EntrySink, Header, Lane,
     RemoteCore, StartFrom, Tail,

@@ -74,16 +74,10 @@ impl Replication {
             self.copies.iter().filter(|copy| !copy.gaps.is_empty()),
         );
         for copy in all {
-            let fits =
-                copy.gaps.heap_bytes() <= SAVED_CHANGED_KEYS_BYTES_MAX.saturating_sub(parts.len());
-            let (gaps, mut cursor) = (
-                if fits {
-                    &copy.gaps
-                } else {
-                    &copy.gaps.overflowed()
-                },
-                GapCursor::default(),
-            );
+            let reduced = copy
+                .gaps
+                .reduced(SAVED_CHANGED_KEYS_BYTES_MAX.saturating_sub(parts.len()));
+            let (gaps, mut cursor) = (reduced.as_ref().unwrap_or(&copy.gaps), GapCursor::default());
             while let Some(part) = gaps.read(&mut cursor) {
                 copy.range.write(&mut parts);
                 encode_value(&part, &mut parts);

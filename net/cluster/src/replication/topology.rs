@@ -80,7 +80,7 @@ impl Replication {
         }
         self.plan_merges();
         self.count_tracking();
-        self.limit_tracking(self.limits.changed_keys_bytes_max);
+        self.limit_tracking();
         self.withdraw_receipts(&promoted, store);
         self.rebuild_senders(topology);
         if has_skipped {

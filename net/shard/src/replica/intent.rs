@@ -2,7 +2,7 @@
 
 use fulmar_cluster::Range;
 use fulmar_cluster::replication::{KeyChange, Scope};
-use fulmar_engine::{Database, Expiry, Key, Time};
+use fulmar_engine::{Cache, Database, Expiry, Key, Time};
 
 use super::{Replica, range_of};
 use crate::{Cause, KeyEvent, Now, Shard};
@@ -73,6 +73,15 @@ impl Replica {
             self.replication.track(range_of(key), change, invalidates);
         }
         invalidates
+    }
+
+    /// A gap that has forgotten its writes takes no evictable key, so it needs only the deletions of the others.
+    #[inline(never)]
+    pub(super) fn track_deletion(&mut self, key: &Key<'_>, cache: &Cache) {
+        if !cache.may_lose(key, false) {
+            let change = KeyChange::new(Scope::Deletion, key.database().0, key.bytes());
+            self.replication.track(range_of(key), change, false);
+        }
     }
 
     /// All keys of a database were deleted, or those of all.

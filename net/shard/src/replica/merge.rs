@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use fulmar_cluster::replication::{Header, MergeStore, Replication, SendMerge};
+use fulmar_cluster::replication::{Forgotten, Header, MergeStore, Replication, SendMerge};
 use fulmar_cluster::{Range, RangeSet};
 use fulmar_engine::{CollectionType, Database, probe};
 
@@ -79,9 +79,15 @@ impl Shard {
         });
         if let Some(replica) = &mut self.replica {
             if is_full {
-                replica
-                    .replication
-                    .limit_tracking(SPARE_BYTES.max(bytes / 2));
+                let replication = &mut replica.replication;
+                replication.forget_changed_keys(Forgotten::Writes, SPARE_BYTES.max(bytes / 2));
+                // Deletions keep the memory that they have got within the limit.
+                replication.forget_changed_keys(
+                    Forgotten::Deletions,
+                    replica.granted_merge_bytes + SPARE_BYTES,
+                );
+            } else {
+                replica.granted_merge_bytes = bytes;
             }
             let charge = replica
                 .merge_charge

@@ -76,11 +76,14 @@ impl RangeCopy {
         is_other && self.is_of_decided()
     }
 
+    pub(in crate::replication) fn may_become_late(&self) -> bool {
+        self.state == State::Idle && self.may_be_wanted()
+    }
+
     /// Makes it late if following this offer would cost it such writes. True if it is late now.
     pub(in crate::replication) fn postpone_offer(&mut self, seq: Seq, forks: &[Fork]) -> bool {
         let is_late = self.is_late()
-            || self.state == State::Idle
-                && self.may_be_wanted()
+            || self.may_become_late()
                 && !matches!(
                     self.choose_start(seq, self.history_of(forks)),
                     Some(State::Starting { .. })

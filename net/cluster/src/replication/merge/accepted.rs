@@ -33,7 +33,7 @@ pub(super) struct Accepted {
 
 /// What a late copy knows of a key.
 pub(super) enum Knowledge {
-    /// It has seen all that the range has from before the gap.
+    /// It has seen all that the range has from before the gap, or has deleted the key.
     Full,
     /// It went on with less than that itself, and then its clients wrote the key,
     Changed,
@@ -66,7 +66,11 @@ impl Accepted {
                 && wide.scope != Scope::Swap
                 && wide.includes((key.database, key.text), store)
         };
-        if sets().next().is_none() {
+        let deletion = KeyChange {
+            scope: Scope::Deletion,
+            ..key
+        };
+        if sets().next().is_none() || sets().any(|set| set.contains(deletion)) {
             Knowledge::Full
         } else if sets().any(|set| {
             set.contains(key)
@@ -95,8 +99,8 @@ impl Accepted {
         bytes_max: usize,
     ) -> Result<(), ReplicationError> {
         self.gaps.apply(part)?;
-        if self.gaps.heap_bytes() > bytes_max {
-            self.gaps = self.gaps.overflowed();
+        if let Some(reduced) = self.gaps.reduced(bytes_max) {
+            self.gaps = reduced;
         }
         Ok(())
     }

@@ -29,6 +29,28 @@ pub enum Scope {
     Unknown,
     /// Those of a database that was swapped with another.
     Swap,
+    /// One key that was deleted, and that the policy may protect. It is remembered for longer than its [`Key`](Self::Key).
+    Deletion,
+    /// Any, since there were too many deletions to remember.
+    UnknownDeletions,
+}
+
+impl Scope {
+    const fn is_wide(self) -> bool {
+        !matches!(self, Self::Key | Self::Deletion)
+    }
+}
+
+/// What a set no longer knows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Forgotten {
+    /// It knows all changes.
+    #[default]
+    Nothing,
+    /// Which keys were written. A protected key that is missing, and was not deleted, is still known to be unchanged.
+    Writes,
+    /// Also which were deleted.
+    Deletions,
 }
 
 /// Which older values a change outdates.
@@ -84,6 +106,8 @@ impl<'a> KeyChange<'a> {
             Scope::All,
             Scope::Unknown,
             Scope::Swap,
+            Scope::Deletion,
+            Scope::UnknownDeletions,
         ];
         let (kind, database) = (input.try_get_u8().ok()?, input.try_get_u8().ok()?);
         let length = usize::from(input.try_get_u16_le().ok()?);
@@ -116,11 +140,11 @@ impl<'a> KeyChange<'a> {
     /// Whether a key is known to be among those that it is about.
     pub(super) fn includes(&self, (database, key): (u8, &[u8]), store: &dyn MergeStore) -> bool {
         match self.scope {
-            Scope::Key => (self.database, self.text) == (database, key),
+            Scope::Key | Scope::Deletion => (self.database, self.text) == (database, key),
             Scope::Pattern => self.database == database && store.is_match(self.text, key),
             Scope::Database | Scope::Swap => self.database == database,
             Scope::All => true,
-            Scope::Unknown => false,
+            Scope::Unknown | Scope::UnknownDeletions => false,
         }
     }
 }
@@ -134,7 +158,7 @@ pub(in crate::replication) struct ChangedKeys {
     /// Where those begin that are about more than one key.
     wide: Vec<u32>,
     hasher: RandomState,
-    is_overflowed: bool,
+    forgotten: Forgotten,
 }
 
 fn change_at(records: &[u8], offset: u32) -> KeyChange<'_> {
@@ -148,7 +172,17 @@ impl ChangedKeys {
 
     /// Whether it has forgotten keys. It still knows flushes, and most patterns.
     pub(super) fn is_overflowed(&self) -> bool {
-        self.is_overflowed
+        self.forgotten > Forgotten::Nothing
+    }
+
+    pub(super) fn has_single_keys(&self) -> bool {
+        self.index.len() > self.wide.len()
+    }
+
+    /// Whether it has the deletion of this key, or has forgotten deletions.
+    pub(super) fn may_have_deletion(&self, database: u8, key: &[u8]) -> bool {
+        self.forgotten == Forgotten::Deletions
+            || self.contains(KeyChange::new(Scope::Deletion, database, key))
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
@@ -175,13 +209,15 @@ impl ChangedKeys {
 
     pub(super) fn insert(&mut self, change: KeyChange<'_>) {
         match change.scope {
-            Scope::Key | Scope::Pattern if self.is_overflowed => {}
+            Scope::Key if self.is_overflowed() => {}
+            Scope::Deletion | Scope::Pattern if self.forgotten == Forgotten::Deletions => {}
             _ if self.contains(change) => {}
-            Scope::Unknown => self.overflow(),
+            Scope::Unknown => self.forget(Forgotten::Writes),
+            Scope::UnknownDeletions => self.forget(Forgotten::Deletions),
             Scope::Pattern
                 if self.wide.len() >= CHANGED_PATTERNS_MAX || change.text.len() > KEY_BYTES_MAX =>
             {
-                self.overflow();
+                self.forget(Forgotten::Deletions);
             }
             _ => self.append(change),
         }
@@ -192,24 +228,44 @@ impl ChangedKeys {
         change.encode(&mut self.records);
         let hash_at = |&offset: &u32| self.hasher.hash_one(change_at(&self.records, offset));
         self.index.insert_unique(hash_at(&offset), offset, hash_at);
-        if change.scope != Scope::Key {
+        if change.scope.is_wide() {
             self.wide.push(offset);
         }
     }
 
-    /// Frees the memory of the single keys.
-    pub(super) fn overflow(&mut self) {
-        if !self.is_overflowed {
-            let old = std::mem::take(self);
-            old.wide().for_each(|change| self.append(change));
-            self.append(KeyChange::new(Scope::Unknown, 0, &[]));
-            self.is_overflowed = true;
+    /// Frees the memory of single keys.
+    pub(super) fn forget(&mut self, what: Forgotten) {
+        if self.forgotten < what {
+            *self = self.without(what);
         }
+    }
+
+    pub(super) fn without(&self, what: Forgotten) -> Self {
+        let mut rest = Self {
+            forgotten: self.forgotten.max(what),
+            ..Self::default()
+        };
+        for change in self.iter() {
+            match change.scope {
+                Scope::Unknown | Scope::UnknownDeletions => {}
+                Scope::Key | Scope::Deletion => rest.insert(change),
+                _ => rest.append(change),
+            }
+        }
+        for (scope, from) in [
+            (Scope::Unknown, Forgotten::Writes),
+            (Scope::UnknownDeletions, Forgotten::Deletions),
+        ] {
+            if rest.forgotten >= from {
+                rest.append(KeyChange::new(scope, 0, &[]));
+            }
+        }
+        rest
     }
 
     /// The next few records, which are none at the end.
     pub(super) fn read(&self, cursor: &mut RecordCursor) -> &[u8] {
-        if std::mem::replace(&mut cursor.is_overflowed, self.is_overflowed) != self.is_overflowed {
+        if std::mem::replace(&mut cursor.forgotten, self.forgotten) != self.forgotten {
             cursor.offset = 0;
         }
         let unread = &self.records[cursor.offset..];
@@ -226,12 +282,12 @@ impl ChangedKeys {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RecordCursor {
     offset: usize,
-    is_overflowed: bool,
+    forgotten: Forgotten,
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{CHANGED_PATTERNS_MAX, ChangedKeys, KeyChange, RecordCursor, Scope};
+    use super::{CHANGED_PATTERNS_MAX, ChangedKeys, Forgotten, KeyChange, RecordCursor, Scope};
 
     fn copy_rest(from: &ChangedKeys, cursor: &mut RecordCursor, to: &mut ChangedKeys) {
         while let records @ [_, ..] = from.read(cursor) {
@@ -255,11 +311,32 @@ mod tests {
         assert!(!copy.contains(KeyChange { database: 0, ..key }));
         let flush = KeyChange::new(Scope::Database, 1, &[]).of_cached_values();
         set.insert(flush);
-        set.overflow();
+        set.forget(Forgotten::Writes);
         set.insert(key);
         copy_rest(&set, &mut cursor, &mut copy);
         assert!(copy.is_overflowed() && copy.contains(flush) && !copy.contains(key));
         assert!(copy.heap_bytes() < 100);
+    }
+
+    #[test]
+    fn deletions_are_forgotten_last_and_a_reader_knows_when() {
+        let (mut set, mut copy, mut cursor) = (
+            ChangedKeys::default(),
+            ChangedKeys::default(),
+            RecordCursor::default(),
+        );
+        let keys = [b"a", b"b", b"c"];
+        set.insert(KeyChange::new(Scope::Deletion, 0, keys[0]));
+        for (what, has_third) in [(Forgotten::Writes, false), (Forgotten::Deletions, true)] {
+            set.forget(what);
+            set.insert(KeyChange::new(Scope::Deletion, 0, keys[1]));
+            copy_rest(&set, &mut cursor, &mut copy);
+            assert_eq!(
+                keys.map(|key| copy.may_have_deletion(0, key)),
+                [true, true, has_third]
+            );
+        }
+        assert!(!copy.has_single_keys());
     }
 
     #[test]

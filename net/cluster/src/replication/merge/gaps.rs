@@ -5,9 +5,9 @@
 //! ```
 //! Gaps reach followers and snapshots in *parts*: `until u64 | 0, records` or `until u64 | 1, head`.
 
-use super::changed_keys::{ChangedKeys, KeyChange, RecordCursor};
+use super::changed_keys::{ChangedKeys, Forgotten, KeyChange, RecordCursor};
 use crate::message::{Field, MessageError, structs};
-use crate::replication::limits::{GAPS_MAX, TRACKED_EMPTY_MS, TRACKED_MS};
+use crate::replication::limits::{GAPS_MAX, TRACKED_DELETIONS_MS, TRACKED_EMPTY_MS, TRACKED_MS};
 use crate::{Seq, Term};
 
 /// A place in the order of a range's writes. The default is before all.
@@ -163,14 +163,16 @@ impl Gaps {
         for gap in &mut self.all {
             gap.head.age_ms = gap.head.age_ms.saturating_add(ms);
             let has_base = gap.head.after > Point::default();
-            if gap.head.age_ms
-                > if has_base {
-                    TRACKED_MS
-                } else {
-                    TRACKED_EMPTY_MS
-                }
-            {
-                gap.changed.overflow();
+            let tracked_ms = if has_base {
+                TRACKED_MS
+            } else {
+                TRACKED_EMPTY_MS
+            };
+            if gap.head.age_ms > tracked_ms {
+                gap.changed.forget(Forgotten::Writes);
+            }
+            if gap.head.age_ms > TRACKED_DELETIONS_MS && gap.changed.has_single_keys() {
+                gap.changed.forget(Forgotten::Deletions);
             }
         }
     }
@@ -214,18 +216,24 @@ impl Gaps {
         Ok(gap.changed.heap_bytes().saturating_sub(before))
     }
 
-    /// The same gaps without their single keys.
-    pub(in crate::replication) fn overflowed(&self) -> Self {
-        let mut gaps = Self::default();
-        for gap in &self.all {
-            let other = gaps.entry(gap.until);
-            other.head = gap.head;
-            gap.changed
-                .wide()
-                .for_each(|change| other.changed.insert(change));
-            other.changed.overflow();
-        }
-        gaps
+    /// The same gaps with fewer keys, if they take more than `bytes_max`.
+    pub(in crate::replication) fn reduced(&self, bytes_max: usize) -> Option<Self> {
+        let without = |gaps: &Self, what| {
+            let rest = |gap: &Gap| Gap {
+                changed: gap.changed.without(if gap.changed.has_single_keys() {
+                    what
+                } else {
+                    Forgotten::Nothing
+                }),
+                ..*gap
+            };
+            (gaps.heap_bytes() > bytes_max).then(|| Self {
+                all: gaps.iter().map(rest).collect(),
+                revision: 0,
+            })
+        };
+        let deletions = without(self, Forgotten::Writes)?;
+        Some(without(&deletions, Forgotten::Deletions).unwrap_or(deletions))
     }
 
     pub(in crate::replication) fn heap_bytes(&self) -> usize {

@@ -3,7 +3,7 @@
 //! A healthy primary records nothing. When it loses its quorum or a range, its log tells what the replicas lack.
 
 use super::MergeStore;
-use super::changed_keys::{ChangedKeys, KeyChange, Scope};
+use super::changed_keys::{ChangedKeys, Forgotten, KeyChange, Scope};
 use super::dropping::swept_change;
 use crate::replication::copy::RangeCopy;
 use crate::replication::limits::DISCARDED_MAX;
@@ -81,7 +81,7 @@ impl Replication {
                 if copy.unsaved.is_none() && seq < copy.seq {
                     let unsaved = copy.unsaved.insert(Invalidations::after(seq));
                     if copy.floor > seq {
-                        unsaved.keys.overflow();
+                        unsaved.keys.forget(Forgotten::Writes);
                     }
                     opened.insert(range);
                     cursor = cursor.min(offset.max(copy.start_offset()));

@@ -272,6 +272,7 @@ impl Replication {
         };
         let is_flushed = wide().any(|one| one.scope != Scope::Swap);
         let is_written = wide().next().is_some() || sets().any(|set| set.contains(change));
+
         if is_flushed
             || is_cached
                 && (is_written || sets().any(|set| set.contains(change.of_cached_values())))
@@ -285,7 +286,12 @@ impl Replication {
         let is_overdue = gaps
             .first()
             .is_none_or(|gap| accepted.copy.overdue_ms > gap.head.age_ms);
-        if is_written || is_unknown && exists || may_evict && (is_unknown || is_overdue) {
+        let may_be_deleted = sets().any(|set| set.may_have_deletion(database, key));
+        if is_written
+            || may_be_deleted
+            || is_unknown && exists
+            || may_evict && (is_unknown || is_overdue)
+        {
             Err(Refusal::Unmerged)
         } else if !exists {
             Ok(name.into())

@@ -22,7 +22,7 @@ mod tracking;
 
 use std::collections::{BTreeMap, VecDeque};
 
-pub use changed_keys::{KeyChange, Reach, Scope};
+pub use changed_keys::{Forgotten, KeyChange, Reach, Scope};
 pub(super) use dropping::{names_where, swept_names};
 pub(super) use gaps::{GapCursor, Gaps, Point};
 pub(super) use invalidations::Invalidations;
@@ -75,6 +75,14 @@ impl Replication {
     #[inline]
     pub fn merges_count(&self) -> usize {
         self.merges.waiting.len() + self.merges.outgoing.len()
+    }
+
+    /// Whether a copy may still turn out to be late, when its new primary makes its offer. O(ranges).
+    #[cold]
+    pub fn awaits_offers(&self) -> bool {
+        self.copies
+            .iter()
+            .any(|copy| copy.source().is_some() && copy.may_become_late())
     }
 
     /// Whether [`poll_merges`](Self::poll_merges) may have work.

@@ -2,13 +2,18 @@
 
 use std::cmp::Reverse;
 
-use super::changed_keys::{ChangedKeys, KeyChange};
+use super::changed_keys::{ChangedKeys, Forgotten, KeyChange};
 use crate::replication::Replication;
 use crate::replication::limits::TRACKING_CHECKED_MS;
 use crate::{Range, Time};
 
+/// The memory of a set that still has something to forget.
+fn tracked_bytes(set: &ChangedKeys) -> Option<usize> {
+    (!set.is_overflowed() || set.has_single_keys()).then(|| set.heap_bytes())
+}
+
 impl Replication {
-    /// Whether [`track`](Self::track) must be called for writes of single keys. It must always be called for the others.
+    /// Whether [`track`](Self::track) must be called with [`Scope::Key`](super::Scope). It must always be called for the others.
     #[inline]
     pub fn is_tracking(&self) -> bool {
         self.merges.is_tracking
@@ -22,6 +27,7 @@ impl Replication {
         let mut insert = |set: &mut ChangedKeys, change| {
             let before = set.heap_bytes();
             set.insert(change);
+            self.merges.is_tracking |= set.has_single_keys();
             self.merges.tracked_bytes += set.heap_bytes().saturating_sub(before);
         };
         if let Some(unsaved) = copy.unsaved.as_mut().filter(|_| invalidates) {
@@ -36,7 +42,7 @@ impl Replication {
         if has_gap {
             self.announce_gaps(range);
         }
-        self.limit_tracking(self.limits.changed_keys_bytes_max);
+        self.limit_tracking();
     }
 
     /// Takes a part of a range's gaps, from its primary or a snapshot.
@@ -46,7 +52,7 @@ impl Replication {
         if let Some(Ok(bytes)) = self.copies.get_mut(range).map(|copy| copy.gaps.apply(part)) {
             self.merges.tracked_bytes += bytes;
             self.merges.is_tracking = true;
-            self.limit_tracking(self.limits.changed_keys_bytes_max);
+            self.limit_tracking();
         }
     }
 
@@ -56,8 +62,14 @@ impl Replication {
             .for_each(|sender| sender.note_gap_news(range));
     }
 
-    /// Forgets changed keys if they take more than this. Those of gaps go first, which costs only keys that are missing anyway.
-    pub fn limit_tracking(&mut self, bytes_max: usize) {
+    pub(in crate::replication) fn limit_tracking(&mut self) {
+        let bytes_max = self.limits.changed_keys_bytes_max;
+        self.forget_changed_keys(Forgotten::Deletions, bytes_max);
+    }
+
+    /// Forgets changed keys, up to `most`, while they take more than `bytes_max`. Those of gaps go first, which costs only keys
+    /// that are missing anyway.
+    pub fn forget_changed_keys(&mut self, most: Forgotten, bytes_max: usize) {
         if self.merges.tracked_bytes <= bytes_max {
             return;
         }
@@ -72,17 +84,23 @@ impl Replication {
                 .chain(&mut copy.discarded);
             invalidated.extend(all.map(|one| &mut one.keys));
         }
-        for sets in [&mut of_gaps, &mut invalidated] {
-            sets.retain(|set| !set.is_overflowed() && !set.is_empty());
+        let mut forget = |sets: &mut [&mut ChangedKeys], what| {
             sets.sort_by_key(|set| Reverse(set.heap_bytes()));
-        }
-        // With some room to spare, the next writes don't come here again.
-        for set in of_gaps.into_iter().chain(invalidated) {
-            if self.merges.tracked_bytes > bytes_max / 8 * 7 {
-                self.merges.tracked_bytes -= set.heap_bytes();
-                set.overflow();
+            for set in sets
+                .iter_mut()
+                .filter(|set| !set.is_empty() && tracked_bytes(set).is_some())
+            {
+                // With some room to spare, the next writes don't come here again.
+                if self.merges.tracked_bytes > bytes_max / 8 * 7 {
+                    self.merges.tracked_bytes -= tracked_bytes(set).unwrap_or(0);
+                    set.forget(what);
+                    self.merges.tracked_bytes += tracked_bytes(set).unwrap_or(0);
+                }
             }
-        }
+        };
+        forget(&mut of_gaps, Forgotten::Writes);
+        forget(&mut invalidated, Forgotten::Writes);
+        forget(&mut of_gaps, most);
         Range::all().for_each(|range| self.announce_gaps(range));
     }
 
@@ -98,9 +116,9 @@ impl Replication {
                 .chain(&copy.discarded)
                 .map(|one| &one.keys);
             let sets = copy.gaps.iter().map(|gap| &gap.changed).chain(invalidated);
-            for set in sets.filter(|set| !set.is_overflowed()) {
+            for bytes in sets.filter_map(tracked_bytes) {
                 merges.is_tracking = true;
-                merges.tracked_bytes += set.heap_bytes();
+                merges.tracked_bytes += bytes;
             }
         }
         merges.checked.take_if(|_| !merges.is_tracking);
