@@ -31,6 +31,8 @@ pub enum DatagramKind {
     Busy,
     /// A node tells its port for clients of Sentinel.
     Sentinel,
+    /// A node that gives up its ranges tells whether it still has writes that its successors lack.
+    StepDown,
 }
 
 /// A datagram that is undamaged and comes from a node with the secret.
@@ -65,6 +67,7 @@ impl DatagramKind {
             Self::Heartbeat => 2,
             Self::Busy => 3,
             Self::Sentinel => 4,
+            Self::StepDown => 5,
         }
     }
 
@@ -74,6 +77,7 @@ impl DatagramKind {
             2 => Some(Self::Heartbeat),
             3 => Some(Self::Busy),
             4 => Some(Self::Sentinel),
+            5 => Some(Self::StepDown),
             _ => None,
         }
     }

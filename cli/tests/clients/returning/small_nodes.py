@@ -55,21 +55,51 @@ def a_drain_onto_a_small_node_reports_the_loss(context):
             require(kept_file(last), f"its file is overwritten in {layout}")
 
 
+def leave_to_small_node(cluster):
+    small, *large = cluster.nodes
+    for node in large:
+        node.call("SAVE", timeout=30)
+        node.kill()
+        wait_until(lambda: len(small.status()["members"]) == len(cluster.live()), 20, "it is removed", 0.1)
+    return small, large
+
+
 @check(timeout=180, **ONCE)
 def a_small_node_steps_down_for_keys_that_it_cannot_hold(context):
     for layout in LAYOUTS:
         with filled_cluster(context, layout=layout, eviction="noeviction") as cluster:
-            small, *large = cluster.nodes
-            for node in large:
-                node.call("SAVE", timeout=30)
-                node.kill()
-                wait_until(lambda small=small: len(small.status()["members"]) == len(cluster.live()), 20, "it is removed", 0.1)
-            write(small, [("DEL", *range(1_000)), ("SET", "new", 1)])
+            write(cluster.nodes[0], [("RPUSH", "jobs", 1)])
+            small, large = leave_to_small_node(cluster)
+            missing = (("DEL", f"missing:{number}") for number in range(3_000))
+            write(small, [("DEL", "jobs", *range(1_000)), *missing, ("SET", "new", 1)])
             for node in large:
                 node.start()
+
+            def has_all_keys(node=large[0]):
+                seen = node.call("EXISTS", *range(0, 1_000, 10), timeout=30)
+                require(not isinstance(seen, int) or seen == 0, f"{seen} deleted keys are back")
+                return node.call("DBSIZE", timeout=30) == KEYS_COUNT - 1_000 + 1
+
+            wait_until(has_all_keys, 60, f"the keys are merged in {layout}", 0.002)
             cluster.wait_ready(60)
-            equal(small.call("MGET", 0, "new"), [None, b"1"], "the later writes")
-            equal(small.call("DBSIZE"), KEYS_COUNT - 1_000 + 1, f"keys in {layout}")
+            equal(small.call("EXISTS", "jobs", *range(1_000)), 0, "deleted keys")
+            equal((small.call("GET", "new"), small.call("DBSIZE")), (b"1", KEYS_COUNT - 1_000 + 1), f"the keys in {layout}")
+
+
+@check(timeout=120, **ONCE)
+def a_stop_does_not_wait_for_merges_that_nobody_takes(context):
+    with filled_cluster(context, layout="whole", eviction="noeviction", drain_timeout=60) as cluster:
+        small, large = leave_to_small_node(cluster)
+        for node in large:
+            node.start()
+        wait_until(lambda: small.log_lines("leaves its ranges to the larger"), 60, "it steps down")
+        for node in cluster.nodes:
+            node.signal(signal.SIGTERM)
+        for node in cluster.nodes:
+            node.server.wait(20)
+        for node in cluster.nodes:
+            node.start()
+        wait_until(lambda: small.call("DBSIZE") == KEYS_COUNT, 60, "all keys are back", 0.2)
 
 
 @check(timeout=120, **ONCE)

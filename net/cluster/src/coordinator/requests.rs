@@ -246,7 +246,7 @@ impl Coordinator {
     }
 
     /// For how long it has been stepping down. It serves nothing meanwhile, and gives up if no decision comes.
-    pub(super) fn stepping_down_ms(&self, now: Time) -> Option<u64> {
+    pub fn stepping_down_ms(&self, now: Time) -> Option<u64> {
         Some(now.ms_since(self.requests.step_down_since?)).filter(|&ms| ms < STEP_DOWN_MS.end)
     }
 

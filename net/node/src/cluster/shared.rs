@@ -66,6 +66,8 @@ pub(crate) struct Shared {
     is_whole: AtomicBool,
     /// The topology that the node has started with, if any, is not published yet.
     pub(crate) is_starting: AtomicBool,
+    /// Other nodes serve nothing until this one has no merges left.
+    pub(crate) is_stepping_down: AtomicBool,
     /// How much longer than usual to wait for other nodes, since this one is running late.
     pub(crate) overload_ms: AtomicU64,
     messages: (Sender<ControlMessage>, Receiver<ControlMessage>),
@@ -107,6 +109,7 @@ impl Shared {
             announced_flush: AtomicU64::new(0),
             member_view,
             cluster: Mutex::default(),
+            is_stepping_down: AtomicBool::new(false),
             lease: ServingLease::default(),
             is_down: AtomicBool::new(false),
             is_starting: AtomicBool::new(true),

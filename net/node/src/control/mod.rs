@@ -18,6 +18,7 @@ pub(crate) mod remembered;
 mod restart;
 mod sentinel;
 pub(crate) mod state;
+mod step_down;
 mod tasks;
 mod users;
 
@@ -62,6 +63,8 @@ const CHECK_MS: u64 = 25;
 const QUIET_CHECK_MS: u64 = 100;
 /// How long after its time limit a leaving node stops even if tasks are still waiting for the cores.
 const LEFT_LATE_MS: u64 = 1_000;
+/// How long a node that has left waits for its next merge to end. The primaries may have stopped too.
+const LEFT_MERGING_MS: u64 = 8_000;
 
 const _: () = assert!(fulmar_cluster::message::ENVELOPE_BYTES_MAX < CONTROL_BYTES_MAX);
 
@@ -112,7 +115,9 @@ pub(crate) struct Control<'n> {
     logged_unmerged_keys: u64,
     /// The memory limit, and since when it is so.
     memory: (usize, Time),
-    refusals: capacity::Refusals,
+    /// How many merges this node has yet to send, and since when.
+    merges: (u64, Time),
+    step_downs: step_down::StepDowns,
     /// The members know that this node has left.
     has_left: bool,
     wake_all: bool,
@@ -163,7 +168,8 @@ impl<'n> Control<'n> {
             restart: Restart::default(),
             logged_unmerged_keys: 0,
             memory: (process.budget.limit(), Time(0)),
-            refusals: capacity::Refusals::default(),
+            merges: (0, Time(0)),
+            step_downs: step_down::StepDowns::default(),
             has_left: false,
             wake_all: false,
             core_watch: CoreWatch::default(),
@@ -203,6 +209,9 @@ impl<'n> Control<'n> {
             }
             Ok(datagram) if datagram.kind == DatagramKind::Sentinel => {
                 self.handle_sentinel(datagram.payload);
+            }
+            Ok(datagram) if datagram.kind == DatagramKind::StepDown => {
+                self.handle_step_down(datagram.payload, now);
             }
             // The membership counts damaged, forged and foreign datagrams.
             _ if self.discovery.has_address() => {
@@ -265,7 +274,6 @@ impl<'n> Control<'n> {
         self.follow_membership(now);
         self.follow_operators(now);
         self.follow_memory_limit(now);
-        self.step_down_if_too_small(now);
         self.find_cluster(now);
         self.follow_coordinator(now, dispatcher);
         self.check_copies(now);
@@ -274,6 +282,7 @@ impl<'n> Control<'n> {
         while self.advance_tasks(now) {
             self.follow_coordinator(now, dispatcher);
         }
+        self.follow_step_downs(now);
         self.publish_state(now);
         self.shared.lease.renew(now);
         self.publish_status(now);
@@ -378,7 +387,8 @@ impl<'n> Control<'n> {
         if has_left
             && self.left_at.is_none()
             && !self.has_work()
-            && self.process.merges_count() == 0
+            && (self.process.merges_count() == 0
+                || self.merges_idle_ms(now).min(now.ms_since(since)) > LEFT_MERGING_MS)
         {
             self.left_at = Some(now);
         }
@@ -394,6 +404,15 @@ impl<'n> Control<'n> {
             tracing::info!("stopping");
             self.process.stop();
         }
+    }
+
+    /// For how long the number of this node's merges has been the same, as far as earlier calls have seen.
+    fn merges_idle_ms(&mut self, now: Time) -> u64 {
+        let count = self.process.merges_count();
+        if count != self.merges.0 {
+            self.merges = (count, now);
+        }
+        now.ms_since(self.merges.1)
     }
 
     fn follow_membership(&mut self, now: Time) {
@@ -454,6 +473,7 @@ impl<'n> Control<'n> {
                         view.mark_superseded();
                     }
                     self.follow_restart(&topology, now);
+                    self.note_succession(&topology);
                     self.newest = Some(Arc::clone(&topology));
                     self.begin(Work::Install(topology), now);
                 }

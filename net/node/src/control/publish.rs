@@ -82,6 +82,9 @@ impl Control<'_> {
                     &self.discovery,
                 )
             }
+            _ if self.step_downs.is_successor => {
+                "waiting for the writes of a small node that has stepped down".to_owned()
+            }
             _ if lacks_room && !Bug::HidesLackOfRoom.is_on() => NO_ROOM.to_owned(),
             _ if self.process.merges_count() > 0 => MERGING.to_owned(),
             _ if self.shared.admin.is_synced() => return None,
@@ -126,6 +129,7 @@ impl Control<'_> {
         let serving = match serving_state {
             ServingState::Outside => Serving::Outside,
             ServingState::Unconfirmed => Serving::Unconfirmed,
+            ServingState::Decided if self.step_downs.is_successor => Serving::Unconfirmed,
             ServingState::Decided | ServingState::Provisional => Serving::Everything,
             ServingState::Refused => Serving::Reads,
         };

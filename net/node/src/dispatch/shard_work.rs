@@ -47,7 +47,14 @@ impl ShardWorker {
     #[inline]
     pub(crate) fn report_merges(&mut self, shard: &Shard, process: &Process) {
         let (count, unmerged) = shard.replication().map_or((0, 0), |one| {
-            (one.merges_count(), one.counts().unmerged_keys)
+            let is_awaited = process
+                .cluster
+                .as_ref()
+                .is_some_and(|shared| shared.is_stepping_down.load(Ordering::Relaxed));
+            (
+                one.merges_count() + usize::from(is_awaited && one.awaits_offers()),
+                one.counts().unmerged_keys,
+            )
         });
         if self.merges != (count, unmerged) {
             if self.merges.1 != unmerged {
