@@ -8,7 +8,6 @@
 //! all databases. Time stands still for its keys, and they are not evicted.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use fulmar_cluster::coordinator::timing::REPEAT_MS;
 use fulmar_cluster::{Range, RangeSet, Topology};
@@ -16,15 +15,9 @@ use fulmar_engine::{Cache, Database, Lease, Time};
 
 use crate::change::{Change, Consumer};
 use crate::replica::HeldWrites;
-use crate::{Now, Shard, Waiter};
+use crate::{Now, Shard};
 
-/// After a lock that others have waited for, no long command begins for this long.
-const GRACE_MS: u64 = 2;
-
-/// Nor for this long after something has waited for all locks to end.
-const DRAIN_MS: u64 = 20;
-
-/// Nor for this long after a hand-over has found long commands at work. It is tried again before.
+/// No long command begins for this long after a hand-over has found long commands at work. It is tried again before.
 const HAND_OVER_MS: u64 = 2 * REPEAT_MS;
 /// They count as at work for this long after the last, since the replicas must get its writes too.
 const AT_WORK_MS: u64 = 5_000;
@@ -65,9 +58,6 @@ struct Taken {
 #[derive(Default)]
 pub(crate) struct Locks {
     taken: Vec<Taken>,
-    /// One for each core with commands that wait.
-    waiting_cores: Vec<Arc<Waiter>>,
-    closed_until_ms: u64,
     at_work_until_ms: u64,
     /// The ranges that a hand-over waits for, and until when.
     hand_over: Option<(Box<RangeSet>, u64)>,
@@ -129,35 +119,19 @@ impl Shard {
         self.consumers.locks.is_active()
     }
 
-    /// Whether a command on this key must wait; without a key, one that may use any. If so, `core` is rung when a lock ends.
-    pub fn is_locked(&mut self, key: Option<&[u8]>, core: &Arc<Waiter>, now: Now) -> bool {
-        let is_locked = match key {
-            Some(key) => self.consumers.locks.has_key(key),
-            None => self.drain_locks(now),
-        };
-        let cores = &mut self.consumers.locks.waiting_cores;
-        if is_locked && !cores.iter().any(|one| Arc::ptr_eq(one, core)) {
-            cores.push(Arc::clone(core));
-        }
-        is_locked
+    /// Whether a long command has this key.
+    pub fn is_locked(&self, key: &[u8]) -> bool {
+        self.consumers.locks.has_key(key)
     }
 
-    /// Whether it has locks. If so, it takes no more for a while.
-    pub fn drain_locks(&mut self, now: Now) -> bool {
-        if self.has_locks() {
-            self.consumers.locks.closed_until_ms = now.time.0 + DRAIN_MS;
-        }
-        self.has_locks()
-    }
-
-    /// False while a long command should let those go first who have waited for others.
+    /// False while a hand-over waits for the long commands to end.
     pub fn takes_locks(&self, now: Now) -> bool {
         let is_here = |range| self.replication().is_some_and(|one| one.is_primary(range));
         let locks = &self.consumers.locks;
-        now.time.0 >= locks.closed_until_ms
-            && !locks.hand_over.as_ref().is_some_and(|(ranges, until_ms)| {
-                now.time.0 < *until_ms && ranges.iter().any(is_here)
-            })
+        !locks
+            .hand_over
+            .as_ref()
+            .is_some_and(|(ranges, until_ms)| now.time.0 < *until_ms && ranges.iter().any(is_here))
     }
 
     /// Gives `owner` keys that nobody has locked.
@@ -268,10 +242,6 @@ impl Shard {
         let locks = &mut self.consumers.locks;
         locks.taken.swap_remove(locks.index_of(owner));
         locks.at_work_until_ms = now.time.0 + AT_WORK_MS;
-        for core in locks.waiting_cores.drain(..) {
-            locks.closed_until_ms = locks.closed_until_ms.max(now.time.0 + GRACE_MS);
-            core.ring();
-        }
         self.note_locks();
     }
 

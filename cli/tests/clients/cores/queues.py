@@ -4,6 +4,7 @@ import contextlib
 import os
 import random
 import threading
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 from checks import check
@@ -135,6 +136,39 @@ def spare_batches_do_not_grow_with_the_pairs_of_cores(context):
         grown_mib = (rss_bytes(server.process.pid) - before) >> 20
         require(grown_mib <= 5 * shards_count, f"reads have left {grown_mib} MiB")
         context.note(f"reads have left {grown_mib} MiB")
+
+
+@check(timeout=120, **ONCE)
+def long_commands_take_turns(context):
+    """On one key, and on more keys than a core has room for. Each client always has its next command ready."""
+    for shards, count, keys_count in ((4, 8, 1), (1, 24, 24)):
+        with context.serve(shards=shards, dispatch="message") as server, contextlib.ExitStack() as stack:
+            links = [stack.enter_context(Connection(server.port, 60)) for _ in range(count)]
+            pipeline(links[0], [("RPUSH", key, *range(20_000)) for key in range(keys_count)])
+            links[0].ok("CLIENT", "PAUSE", 300)
+            for number, link in enumerate(links):
+                link.send((encode("SORT", number % keys_count, "LIMIT", 0, 1) + encode("EVAL", "return redis.call('INCR', KEYS[1])", 1, "turns")) * 10)
+            first_turns = [[link.reply() for _ in range(20)][1] for link in links]
+            require(max(first_turns) <= 4 * count, f"the clients' first turns are {first_turns}")
+
+
+@check(timeout=60, **ONCE)
+def a_core_sleeps_while_its_batches_wait(context):
+    with context.serve(shards=2, dispatch="message") as server, contextlib.ExitStack() as stack:
+        links = [stack.enter_context(Connection(server.port, 30)) for _ in range(100)]
+        links[0].send(encode("EVAL", "while true do redis.call('GET', KEYS[1]) end", 1, "held"))
+        for link in links[2:]:
+            link.send(encode("GET", "held") * 128)
+
+        def turns():
+            links[1].ok("DEBUG", "SLEEP", 1)
+            with urllib.request.urlopen(f"http://127.0.0.1:{server.http_port}/-/metrics") as page:
+                return [float(line.split()[-1]) for line in page if b"turns_total{" in line]
+
+        before = turns()
+        counts = [new - old for old, new in zip(before, turns(), strict=True)]
+        links[1].ok("SCRIPT", "KILL")
+        require(min(counts) < 500, f"the cores have taken {counts} turns")
 
 
 @check(timeout=120, **ONCE)

@@ -3,6 +3,7 @@
 use super::Core;
 use crate::dispatch::HeldReply;
 use crate::dispatch::returned::Settled;
+use crate::dispatch::waits::Wake;
 use crate::forward::forwards::{Destination, Target};
 use crate::host::{Backend, ConnectionId};
 use crate::request::try_again;
@@ -150,6 +151,9 @@ impl<B: Backend> Core<'_, B> {
             }
         });
         self.dispatcher.take_back(batch);
+        if self.dispatcher.waits.due(Wake::Batch).is_some() {
+            self.wake(Wake::Batch);
+        }
         filled.into_iter().for_each(|id| self.follow_replies(id));
     }
 

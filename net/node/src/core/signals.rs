@@ -37,6 +37,8 @@ impl<B: Backend> Core<'_, B> {
             Contender::LongCommand(_) | Contender::RoamingScript => {
                 self.resume_long_command(Some(contender));
             }
+            Contender::Returned(_) => self.execute_returned(),
+            Contender::Snapshot => self.drive_snapshots(),
             Contender::Forwards => {
                 if let Some(nodes) = self.dispatcher.nodes_mut() {
                     nodes.retry_now();

@@ -196,7 +196,9 @@ impl<'n> Dispatcher<'n> {
         });
         batch.home = shard.index();
         if batch.is_full() {
-            return Err(Event::Turn);
+            let is_stuck =
+                outbox.credits == 0 || outbox.is_closed && outbox.credits < BATCHES_IN_FLIGHT_MAX;
+            return Err(if is_stuck { Event::Batch } else { Event::Turn });
         }
         let request = Request {
             id: call.spec.id,
@@ -362,7 +364,8 @@ impl<'n> Dispatcher<'n> {
                 self.wait(Wake::Keys, ConnectionId::NOBODY);
                 return Attempt::WaitsForKey;
             }
-            Halt::Wait(Event::Lock | Event::Disk) => return Attempt::WaitsAlone,
+            Halt::Wait(Event::Lock) => return Attempt::WaitsForLock,
+            Halt::Wait(Event::Disk) => return Attempt::WaitsForDisk,
             Halt::Refuse(error @ CommandError::OutOfMemory) => {
                 self.refuse(Some(spec.id), &error, form, replies);
                 return Attempt::Done;
@@ -375,7 +378,10 @@ impl<'n> Dispatcher<'n> {
             let error = match (self.nodes().map(|nodes| nodes.shared().serving()), halt) {
                 (Some(Serving::Reads), _) => CommandError::ClusterDownReadsOnly,
                 (_, Halt::Refuse(error)) => error,
-                _ => return Attempt::Paused,
+                _ => {
+                    self.wait(Wake::Keys, ConnectionId::NOBODY);
+                    return Attempt::WaitsForKey;
+                }
             };
             self.refuse(Some(spec.id), &error, form, replies);
             return Attempt::Done;

@@ -1,7 +1,7 @@
 //! A core's part in [cuts](crate::cuts).
 
 use fulmar_cluster::ShardIndex;
-use fulmar_shard::{Access, Bug, Shard};
+use fulmar_shard::{Access, Bug, Shard, ShardMask};
 use std::sync::atomic::Ordering;
 
 use super::Dispatcher;
@@ -43,9 +43,7 @@ impl Dispatcher<'_> {
             self.note_written(LEADER);
         }
         // No cut ends before such a script does, and that may be never.
-        if own.scripted_count() > 0
-            && (0..self.process.config.shards).any(|one| own.is_blocked(ShardIndex(one)))
-        {
+        if own.scripted_count() > 0 && own.is_any_blocked(&ShardMask::first(own.shards_count())) {
             pressure.awaited.clear();
         }
         pressure

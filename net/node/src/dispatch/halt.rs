@@ -15,11 +15,13 @@ pub(crate) enum Event {
     Step,
     /// A reply of another core or node, which has its own deadline, or a replica's acknowledgement.
     Reply,
+    /// The return of a batch, since the next is full.
+    Batch,
     /// An element for its waiter, until its timeout.
     Element,
     /// A blocked client that has yet to come for an element of its key.
     Key,
-    /// The end of a long command that has locked one of its keys.
+    /// Its call in the queues too, but after long commands: they have its keys, have come first, or fill its core.
     Lock,
     /// Its strings on flash, until they have come or count as lost.
     Disk,

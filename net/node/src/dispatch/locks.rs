@@ -52,6 +52,7 @@ impl Locked {
 
     pub(crate) fn end(self, tokens: &mut Tokens<'_>, now: Now) {
         tokens.for_each(|shard| shard.unlock(self.owner, now));
+        tokens.unpark();
     }
 }
 
@@ -100,14 +101,19 @@ impl Dispatcher<'_> {
     }
 
     /// Waits until another long command may begin on the held `shards`.
-    pub(crate) fn admit_long(&self, shards: &ShardMask, tokens: &mut Tokens<'_>) -> Attempt {
-        match self.long_commands.have_room_for_fiber()
-            && shards
-                .iter()
-                .all(|shard| tokens.shard(shard).takes_locks(self.now()))
-        {
-            true => Ok(()),
-            false => Err(Event::Lock.into()),
+    pub(crate) fn admit_long(
+        &self,
+        contender: Contender,
+        shards: &ShardMask,
+        tokens: &mut Tokens<'_>,
+    ) -> Attempt {
+        let takes_locks = |shard| tokens.shard(shard).takes_locks(self.now());
+        if !(self.long_commands.have_room_for_fiber() && shards.iter().all(takes_locks)) {
+            self.contenders.park(contender, shards, false);
+        } else if self.contenders.admit_long(contender, shards) {
+            self.contenders.note_served(contender, shards);
+            return Ok(());
         }
+        Err(Event::Lock.into())
     }
 }

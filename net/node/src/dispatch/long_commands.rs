@@ -216,6 +216,11 @@ impl<'n> LongCommands<'n> {
             < LONG_SCRIPTS_MAX
     }
 
+    /// Whether others may have waited for the room of one that has just ended.
+    pub(crate) fn were_full(&self) -> bool {
+        self.queue.len() + 1 >= LONG_SCRIPTS_MAX
+    }
+
     pub(crate) fn have_room_for_fiber(&self) -> bool {
         self.queue.len() < LONG_COMMANDS_MAX
     }

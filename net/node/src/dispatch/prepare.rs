@@ -180,7 +180,7 @@ impl<'n> Dispatcher<'n> {
             for index in shards.iter() {
                 let shard = tokens.shard(index);
                 shard.settle_intents(None, &self.placement);
-                is_locked |= needs_locks && shard.is_locked(None, &self.own_waiter, self.now());
+                is_locked |= needs_locks && shard.has_locks();
             }
             if is_locked {
                 return Err(Event::Lock.into());
@@ -202,7 +202,7 @@ impl<'n> Dispatcher<'n> {
         let shard = tokens.shard(index);
         shard.settle_due_intents(self.now().time, &self.placement);
         shard.settle_intents(Some(key), &self.placement);
-        if shard.is_locked(Some(key.bytes()), &self.own_waiter, self.now()) {
+        if shard.is_locked(key.bytes()) {
             Err(Event::Lock.into())
         } else if !passes_waiters
             && shard.has_waiters()

@@ -17,6 +17,7 @@ use super::waits::Wake;
 use super::{CommandOrigin, Dispatcher, HeldReply, LongCommand};
 use crate::forward::forwards::{Destination, Target};
 use crate::host::ConnectionId;
+use crate::shards::contenders::Contender;
 use crate::shards::message::{Attempt, Batch, Request};
 use crate::shards::token::Tokens;
 use crate::wire::form::ReplyForm;
@@ -36,6 +37,7 @@ struct Command {
     request: Request,
     args: Pending,
     home: ShardIndex,
+    contender: Contender,
     is_read_ahead: bool,
 }
 
@@ -76,6 +78,7 @@ impl<'n> Dispatcher<'n> {
                 .entry(request.connection)
                 .or_default()
                 .push_back(Command {
+                    contender: Contender::Returned(self.contenders.draw_ticket()),
                     is_read_ahead: self.disk.is_none(),
                     request,
                     args,
@@ -111,8 +114,10 @@ impl<'n> Dispatcher<'n> {
             let (mut index, mut waiting) = (0, RangeSet::EMPTY);
             while let Some(command) = queue.get_mut(index) {
                 if (index == 0 || !waiting.intersects(&command.ranges()))
+                    && !self.contenders.is_waiting(command.contender)
                     && self.attempt_returned(command, &mut settled)
                 {
+                    self.contenders.leave(command.contender);
                     queue.remove(index);
                 } else if matches!(command.request.form, ReplyForm::Node { .. }) {
                     // A link has the commands of many clients, which keep their order by range.
@@ -158,7 +163,11 @@ impl<'n> Dispatcher<'n> {
                 &mut reply,
             );
             Attempt::Done
-        } else if !self.is_slice_over() && self.take_for_chore(home, &mut tokens) {
+        } else if !self.is_slice_over()
+            && self
+                .take_all(&home.into(), command.contender, &mut tokens)
+                .is_ok()
+        {
             command.args.with_argv(|argv| {
                 self.execute_one(&request, argv.args, home, &mut tokens, &mut reply)
             })
@@ -177,7 +186,15 @@ impl<'n> Dispatcher<'n> {
                 std::mem::take(&mut command.args),
             )),
             Attempt::TakesLong => return self.begin_returned(command, tokens).is_ok(),
-            Attempt::Paused | Attempt::WaitsForKey | Attempt::WaitsAlone => return false,
+            Attempt::WaitsForLock => {
+                self.contenders.park(
+                    command.contender,
+                    &home.into(),
+                    !request.id.spec().has_one_key,
+                );
+                return false;
+            }
+            Attempt::Paused | Attempt::WaitsForKey | Attempt::WaitsForDisk => return false,
         }
         true
     }
@@ -188,7 +205,7 @@ impl<'n> Dispatcher<'n> {
         mut tokens: Tokens<'n>,
     ) -> super::halt::Attempt {
         let (request, shards) = (command.request, tokens.held().collect());
-        self.admit_long(&shards, &mut tokens)?;
+        self.admit_long(command.contender, &shards, &mut tokens)?;
         let write_id = request.write_id.filter(|_| request.id.spec().is_write());
         let receipt = write_id
             .map(|id| {

@@ -47,7 +47,7 @@ impl<'n> Dispatcher<'n> {
                 nodes.keep_hot_copies(copy_ms, shard_bytes(self.process), self.process.hasher);
             }
         }
-        self.contenders.tick();
+        self.contenders.retry();
         self.tick_shard();
     }
 

@@ -31,6 +31,8 @@ pub(crate) enum Wake {
     Keys,
     /// A read from flash that somebody else has asked for may have ended.
     Disk,
+    /// A batch has come back from another core.
+    Batch,
     Tick,
     /// The core itself has forwarded commands to send again, or a full sync to continue.
     Links,
@@ -41,7 +43,8 @@ pub(crate) enum Wake {
 }
 
 impl Wake {
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 10] = [
+        Self::Batch,
         Self::Disk,
         Self::Keys,
         Self::Memory,
@@ -59,6 +62,7 @@ impl Wake {
             Self::Snapshot => 1,
             Self::Memory | Self::Compression | Self::Disk => 2,
             Self::Cluster | Self::Links | Self::Keys => 5,
+            Self::Batch => TIMER_MS_MAX,
             // Each tick wakes these.
             Self::Acks | Self::Tick => 2 * TIMER_MS_MAX,
         }

@@ -1,12 +1,12 @@
 //! What a request is executed with.
 
 use fulmar_cluster::Time;
-use fulmar_commands::table::CommandId;
+use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Input, Purpose, ShardMask, Transit, ValueSink};
 
 use crate::dispatch::Dispatcher;
-use crate::dispatch::halt::{Attempt, Event};
+use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::{Destination, Target};
 use crate::host::ConnectionId;
 use crate::shards::contenders::Contender;
@@ -96,14 +96,33 @@ impl<'c, 'n> Context<'c, 'n> {
 
     /// The same for a command that gets BUSY instead of waiting for ever.
     pub(super) fn take(&mut self, shards: &ShardMask) -> Attempt {
-        if self.is_blocked(shards) {
+        if self.tokens.is_any_blocked(shards) {
             return Err(CommandError::Busy.into());
         }
         Ok(self.take_patiently(shards)?)
     }
 
-    pub(super) fn is_blocked(&self, shards: &ShardMask) -> bool {
-        self.tokens.scripted_count() > 0 && shards.iter().any(|shard| self.tokens.is_blocked(shard))
+    /// Gives a command a place in the queues of its held `shards`, if it has met locked keys or reserved ranges there.
+    #[cold]
+    pub(super) fn queue_for_locks(
+        &mut self,
+        halt: Halt,
+        spec: &CommandSpec,
+        shards: &ShardMask,
+    ) -> Halt {
+        let mut has_reservations = false;
+        self.tokens
+            .for_each(|shard| has_reservations |= !shard.reservations.is_empty());
+        let contenders = &self.dispatcher.contenders;
+        match halt {
+            Halt::Wait(Event::Lock) => contenders.park(self.contender, shards, !spec.has_one_key),
+            // It must not keep back their owner, which may be long.
+            Halt::Wait(Event::Cluster) if has_reservations => {
+                contenders.park(self.contender, shards, false);
+            }
+            _ => {}
+        }
+        halt
     }
 
     /// Writes a reply that is no error, and counts its command.

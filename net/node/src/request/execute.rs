@@ -99,7 +99,7 @@ impl Client {
     ) -> Attempt {
         // In a batch for that shard's core it could not be returned in time.
         if matches!(self.origin, Origin::Node { .. }) && context.tokens.is_held_long(shard) {
-            return Err(Event::Cluster.into());
+            context.take_patiently(&shard.into())?;
         }
         let moved;
         if self.state.database != Database::FIRST {
@@ -122,7 +122,8 @@ impl Client {
             Err(Halt::Wait(Event::Fiber)) => {
                 self.execute_on_held(request, None, &Route::One(shard, *key), context)
             }
-            attempt => attempt,
+            Err(halt) => Err(context.queue_for_locks(halt, request.spec, &shard.into())),
+            Ok(()) => Ok(()),
         }
     }
 
@@ -177,11 +178,23 @@ impl Client {
             "it overtakes no earlier command"
         );
         if is_exec && self.was_long {
-            context.dispatcher.admit_long(&mask, context.tokens)?;
+            context
+                .dispatcher
+                .admit_long(context.contender, &mask, context.tokens)?;
         }
         let footprint = self.footprint((spec, request.argv.args), &mask, context.dispatcher);
         let ready;
-        (ready, self.receipt) = context.dispatcher.prepare(&footprint, context.tokens)?;
+        (ready, self.receipt) = context
+            .dispatcher
+            .prepare(&footprint, context.tokens)
+            .map_err(|halt| context.queue_for_locks(halt, spec, &mask))?;
+        if is_exec
+            && context.dispatcher.nodes().is_some()
+            && self.transaction.guard_owner().is_some()
+        {
+            // It ends its reservations.
+            context.tokens.unpark();
+        }
         let start = context.output.writer().len();
         let tracking = &context.dispatcher.process().tracking;
         let executing = tracking.begin(
@@ -290,15 +303,15 @@ impl Client {
         let (scripts, contender) = (&dispatcher.scripts, context.contender);
         // A transaction holds all shards, so it would have to wait for any long script anyway.
         let may_be_long = self.was_long || eval.as_ref().is_none_or(|eval| scripts.was_long(eval));
-        if may_be_long
-            && !context.is_blocked(mask)
-            && dispatcher.contenders.is_behind(contender, mask)
-        {
-            dispatcher.contenders.wait(contender, mask, true);
-            return Err(Event::Shard.into());
-        }
         if !dispatcher.long_commands.have_room() {
-            return Err(Event::Turn.into());
+            dispatcher.contenders.park(contender, mask, false);
+            return Err(Event::Lock.into());
+        }
+        if may_be_long
+            && !context.tokens.is_any_blocked(mask)
+            && !dispatcher.contenders.admit_long(contender, mask)
+        {
+            return Err(Event::Lock.into());
         }
         match eval.is_some_and(|eval| dispatcher.scripts.was_large(&eval)) {
             true => self.make_room(0, context),
@@ -359,7 +372,7 @@ impl Client {
             .is_err()
         {
             leave_untouched(shards.tokens, false);
-            dispatcher.admit_long(mask, shards.tokens)?;
+            dispatcher.admit_long(context.contender, mask, shards.tokens)?;
             let args = Pending::new(argv, std::mem::take(request.chains));
             shards.suspended = Some(Rest::Handler(Fiber::new(
                 call.spec,

@@ -47,7 +47,7 @@ impl Client {
         if context.output.pending_count() >= PENDING_REPLIES_MAX {
             return Err(Event::Reply.into());
         }
-        self.require_room_for_foreign_keys()?;
+        self.require_room_for_foreign_keys(context.output)?;
         context.require_room(1)?;
         let mut staged_bytes = 0;
         if request.bytes_count() > UNASKED_BYTES_MAX {

@@ -240,6 +240,9 @@ fn end<'n>(mut long: LongCommand<'n>, dispatcher: &mut Dispatcher<'n>) -> Ended 
     let (form, now) = (long.origin.destination.form, dispatcher.now());
     finish(long.present, dispatcher);
     dispatcher.count_long_commands();
+    if dispatcher.long_commands.were_full() {
+        dispatcher.contenders.retry();
+    }
     long.tokens.for_each(|shard: &mut Shard| {
         shard.log_held_writes(now);
         // Its client may have used NO-TOUCH.

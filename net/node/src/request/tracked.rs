@@ -25,9 +25,10 @@ impl Client {
         self.take_pushes(output);
     }
 
-    pub(super) fn require_room_for_foreign_keys(&self) -> Attempt {
+    pub(super) fn require_room_for_foreign_keys(&self, output: &Output) -> Attempt {
         match self.foreign_keys.len() < FOREIGN_KEYS_MAX {
             true => Ok(()),
+            false if output.pending_count() > 0 => Err(Event::Reply.into()),
             false => Err(Event::Turn.into()),
         }
     }

@@ -52,8 +52,9 @@ pub(crate) fn take_shard(
     let shard = tokens.shard(index);
     shard.settle_intents(None, placement);
     shard.begin_command(now);
-    let is_free = shard.reservations.is_empty() && !shard.drain_locks(now);
+    let is_free = shard.reservations.is_empty() && !shard.has_locks();
     if !is_free {
+        contenders.park(Contender::RoamingScript, &index.into(), shard.has_locks());
         drop(tokens.split_off([index].into_iter()));
     }
     is_free

@@ -182,7 +182,7 @@ impl InboundNodeSession {
         self.tickets.close(id, dispatcher);
         self.blocked.iter_mut().for_each(|job| job.end(dispatcher));
         for command in self.deferred.take() {
-            if let State::Running(mut job) = command.state {
+            if let State::Running(mut job, _) = command.state {
                 job.end(dispatcher);
             }
         }
@@ -234,10 +234,11 @@ impl InboundNodeSession {
         self.blocked
             .retain_mut(|job| job.step(&mut self.client, context).is_err());
         if matches!(served.stop, Stop::NeedInput | Stop::Wait) {
-            if self.deferred.is_busy() && !context.output.is_full() {
+            if self.deferred.needs_turn && !context.output.is_full() {
                 served.stop = Stop::Again;
             } else if !self.deferred.is_empty() {
-                served.stop = commands::try_later(context);
+                context.dispatcher.park(context.id);
+                served.stop = Stop::Wait;
             }
         }
         served

@@ -44,11 +44,12 @@ pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
         Event::Cluster if dispatcher.nodes().is_some() => dispatcher.park(id),
         Event::Turn | Event::Step | Event::Fiber | Event::Cluster => return Stop::Again,
         Event::Memory => dispatcher.wait(Wake::Memory, id),
-        Event::Key | Event::Lock => dispatcher.wait(Wake::Keys, id),
+        Event::Batch => dispatcher.wait(Wake::Batch, id),
+        Event::Key => dispatcher.wait(Wake::Keys, id),
         Event::Disk => dispatcher.wait_for_disk(id),
         Event::Tick => dispatcher.wait(Wake::Tick, id),
         Event::Replicas => dispatcher.wait_for_replicas(id),
-        Event::Shard | Event::Reply | Event::Element | Event::Rate => {}
+        Event::Shard | Event::Lock | Event::Reply | Event::Element | Event::Rate => {}
     }
     Stop::Wait
 }

@@ -1,11 +1,12 @@
 //! The commands and chores of one core that stand in the shards' queues.
 //!
 //! ```text
-//! wait --> (a signal) --> ready --> call: it tries again --> end_calls: it leaves, unless it has had to wait again
+//! wait --> (its tokens are free) --> ready --> call: it tries again --> end_calls: it leaves, unless it has had to wait again
+//! park --> (a lock ends, a tick) ----^
 //! ```
 //! A place ends with its call whatever the contender does then, so no shard stays reserved for a client that has gone.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 
 use fulmar_shard::{Bug, ShardMask};
@@ -19,9 +20,13 @@ pub(crate) enum Contender {
     Connection(ConnectionId),
     /// A command of another node, with the ticket of its arrival. So each client behind a link has a place of its own.
     Deferred(ConnectionId, u64),
+    /// A command that has come back in a batch, with the ticket of that moment.
+    Returned(u64),
     /// The long command that owns these locks.
     LongCommand(u64),
     RoamingScript,
+    /// A step of a snapshot that needs all shards.
+    Snapshot,
     /// Forwarded commands whose keys have come to this node.
     Forwards,
     /// Other cores' commands, expiry, replication, snapshots and all else that a turn does.
@@ -39,12 +44,16 @@ struct Place {
     may_hold_long: bool,
     /// The longest hold of its shards that it knows of.
     known_hold: Hold,
+    /// How many locks its shards had ended when it was first parked.
+    unlocks_count: Option<u64>,
     stage: Stage,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Waiting,
+    Parked,
+    Ready,
     Called,
     Served,
 }
@@ -69,32 +78,47 @@ impl<'n> Contenders<'n> {
     /// Gives a contender a place after an attempt in vain, or lets it keep the one that it has for these shards.
     #[cold]
     pub(crate) fn wait(&self, contender: Contender, shards: &ShardMask, may_hold_long: bool) {
-        let id = (
-            contender,
-            self.ticket_of(contender, shards)
-                .unwrap_or_else(|| self.latches.draw_ticket()),
+        let (ticket, mut place) = self.place_of(contender, shards);
+        let hold = self.longest_hold(shards);
+        let now = (
+            Stage::Waiting,
+            self.reservable(ticket, shards, may_hold_long),
+            hold,
         );
-        let known_hold = self.longest_hold(shards);
-        let reserved = self.reservable(id.1, shards, may_hold_long);
-        let place = Place {
-            shards: *shards,
-            reserved,
-            may_hold_long,
-            known_hold,
-            stage: Stage::Waiting,
-        };
-        let earlier = self.places.borrow_mut().insert(id, place);
-        if earlier.as_ref().is_some_and(|one| {
-            one.stage == Stage::Waiting
-                && (one.shards, one.reserved, one.known_hold) == (*shards, reserved, known_hold)
-        }) {
-            return;
+        place.may_hold_long = may_hold_long;
+        if (place.stage, place.reserved, place.known_hold) != now {
+            (place.stage, place.reserved, place.known_hold) = now;
+            self.enter(ticket, shards, &place.reserved);
+            self.latches.signal(self.core);
         }
-        earlier
-            .filter(|one| one.shards != *shards)
-            .inspect(|one| self.withdraw(id.1, one));
-        self.enter(id.1, shards, &reserved);
-        self.latches.signal(self.core);
+    }
+
+    /// The same for one that has met a lock in these shards, which it must still hold. If it `has_many_keys`, other locks may follow
+    /// without end. So once one has ended, younger long commands wait for it.
+    #[cold]
+    pub(crate) fn park(&self, contender: Contender, shards: &ShardMask, has_many_keys: bool) {
+        self.note_unserved(contender, shards);
+        let (ticket, mut place) = self.place_of(contender, shards);
+        let count = shards
+            .iter()
+            .map(|shard| self.latches.unlocks_count(shard))
+            .sum();
+        let is_aside = has_many_keys && *place.unlocks_count.get_or_insert(count) != count;
+        place.stage = Stage::Parked;
+        self.stand(ticket, shards, Standing::Parked { is_aside });
+    }
+
+    /// Whether one that may hold or lock its shards for long is the oldest in their queues. If not, it waits until it is.
+    pub(crate) fn admit_long(&self, contender: Contender, shards: &ShardMask) -> bool {
+        self.note_unserved(contender, shards);
+        let is_behind = self.has_older(
+            self.ticket_of(contender, shards).unwrap_or(u64::MAX),
+            shards,
+        );
+        if is_behind {
+            self.wait(contender, shards, true);
+        }
+        !is_behind
     }
 
     /// The contender has got these shards, so its next command needs a new ticket.
@@ -109,6 +133,24 @@ impl<'n> Contenders<'n> {
         }
     }
 
+    /// Its command could not use them after all.
+    fn note_unserved(&self, contender: Contender, shards: &ShardMask) {
+        let mut places = self.places.borrow_mut();
+        let last = places
+            .range_mut(ids_of(contender))
+            .rfind(|(_, place)| place.shards == *shards);
+        if let Some((
+            _,
+            place @ Place {
+                stage: Stage::Served,
+                ..
+            },
+        )) = last
+        {
+            place.stage = Stage::Called;
+        }
+    }
+
     /// Ends the places of a contender that has gone.
     pub(crate) fn leave(&self, contender: Contender) {
         for (_, place) in self.places.borrow_mut().range_mut(ids_of(contender)) {
@@ -117,9 +159,9 @@ impl<'n> Contenders<'n> {
         }
     }
 
-    /// Separates the present command of a link from those that follow it.
-    pub(crate) fn defer(&self, link: ConnectionId) -> Contender {
-        Contender::Deferred(link, self.latches.draw_ticket())
+    /// For one of many commands that wait beside each other.
+    pub(crate) fn draw_ticket(&self) -> u64 {
+        self.latches.draw_ticket()
     }
 
     /// Whether it will be called, so that its core need not try again before.
@@ -127,7 +169,7 @@ impl<'n> Contenders<'n> {
         self.places
             .borrow()
             .range(ids_of(contender))
-            .any(|(_, place)| place.stage == Stage::Waiting)
+            .any(|(_, place)| matches!(place.stage, Stage::Waiting | Stage::Parked))
     }
 
     /// The ticket of its place for these shards.
@@ -138,38 +180,22 @@ impl<'n> Contenders<'n> {
             .map(|(id, _)| id.1)
     }
 
-    /// Whether another has waited longer for one of these shards.
-    pub(crate) fn is_behind(&self, contender: Contender, shards: &ShardMask) -> bool {
-        self.has_older(
-            self.ticket_of(contender, shards).unwrap_or(u64::MAX),
-            shards,
-        )
-    }
-
     // --- for the core's turn ---
 
     /// Those who can have their shards now, or must learn of a long hold, the oldest first.
     pub(crate) fn ready(&self) -> Vec<PlaceId> {
         let mut ready = Vec::new();
-        for (&id, place) in self
-            .places
-            .borrow_mut()
-            .iter_mut()
-            .filter(|(_, place)| place.stage == Stage::Waiting)
-        {
-            let reserved = self.reservable(id.1, &place.shards, place.may_hold_long);
-            if std::mem::replace(&mut place.reserved, reserved) != reserved {
-                self.enter(id.1, &place.shards, &reserved);
-            }
-            let hold = self.longest_hold(&place.shards);
-            place.known_hold = place.known_hold.min(hold);
-            if hold > place.known_hold
-                || reserved == place.shards
-                    && reserved
-                        .iter()
-                        .all(|shard| self.latches.is_ready_for(shard, self.core))
-                || Bug::ReservesNoShards.is_on()
-            {
+        for (&id, place) in self.places.borrow_mut().iter_mut() {
+            let is_ready = match place.stage {
+                Stage::Waiting => self.update(id.1, place),
+                Stage::Parked => place.shards.iter().any(|shard| {
+                    self.latches.is_ready_for(shard, self.core)
+                        && !self.latches.is_parked(shard, (id.1, self.core))
+                }),
+                stage => stage == Stage::Ready,
+            };
+            if is_ready {
+                place.stage = Stage::Ready;
                 ready.push(id);
             }
         }
@@ -177,13 +203,29 @@ impl<'n> Contenders<'n> {
         ready
     }
 
-    /// To be called before a contender tries again. False if it has been served meanwhile.
+    /// Reserves what a waiting contender may reserve now. True if it is to be called.
+    fn update(&self, ticket: u64, place: &mut Place) -> bool {
+        let reserved = self.reservable(ticket, &place.shards, place.may_hold_long);
+        if std::mem::replace(&mut place.reserved, reserved) != reserved {
+            self.enter(ticket, &place.shards, &reserved);
+        }
+        let hold = self.longest_hold(&place.shards);
+        place.known_hold = place.known_hold.min(hold);
+        hold > place.known_hold
+            || reserved == place.shards
+                && reserved
+                    .iter()
+                    .all(|shard| self.latches.is_ready_for(shard, self.core))
+            || Bug::ReservesNoShards.is_on()
+    }
+
+    /// To be called before a contender tries again. False if it has done so meanwhile.
     pub(crate) fn call(&self, id: PlaceId) -> bool {
         self.is_calling.set(true);
         let mut places = self.places.borrow_mut();
         let place = places
             .get_mut(&id)
-            .filter(|place| place.stage == Stage::Waiting);
+            .filter(|place| place.stage == Stage::Ready);
         place.map(|place| place.stage = Stage::Called).is_some()
     }
 
@@ -195,26 +237,51 @@ impl<'n> Contenders<'n> {
     pub(crate) fn end_calls(&self) {
         self.is_calling.set(false);
         self.places.borrow_mut().retain(|&(_, ticket), place| {
-            if place.stage != Stage::Waiting {
-                self.withdraw(ticket, place);
+            let is_over = matches!(place.stage, Stage::Called | Stage::Served);
+            if is_over {
+                self.stand(ticket, &place.shards, Standing::Gone);
             }
-            place.stage == Stage::Waiting
+            !is_over
         });
     }
 
-    /// Has those called who wait for a long hold, since their keys may have moved or their time may be up.
-    pub(crate) fn tick(&self) {
+    /// Has those called who wait for a long hold or a lock: their keys may have moved, their time may be up, or the core may have room.
+    pub(crate) fn retry(&self) {
         for place in self.places.borrow_mut().values_mut() {
             place.known_hold = Hold::Brief;
+            if place.stage == Stage::Parked {
+                place.stage = Stage::Ready;
+            }
             self.latches.signal(self.core);
         }
     }
 
     // --- the queues ---
 
+    fn place_of(&self, contender: Contender, shards: &ShardMask) -> (u64, RefMut<'_, Place>) {
+        let ticket = self
+            .ticket_of(contender, shards)
+            .unwrap_or_else(|| self.draw_ticket());
+        let mut place = RefMut::map(self.places.borrow_mut(), |all| {
+            all.entry((contender, ticket)).or_insert(Place {
+                shards: *shards,
+                reserved: ShardMask::EMPTY,
+                may_hold_long: false,
+                known_hold: Hold::Brief,
+                unlocks_count: None,
+                stage: Stage::Called,
+            })
+        });
+        if place.shards != *shards {
+            self.stand(ticket, &place.shards, Standing::Gone);
+            (place.shards, place.stage) = (*shards, Stage::Called);
+        }
+        (ticket, place)
+    }
+
     fn ticket_of(&self, contender: Contender, shards: &ShardMask) -> Option<u64> {
         match contender {
-            Contender::Deferred(_, ticket) => Some(ticket),
+            Contender::Deferred(_, ticket) | Contender::Returned(ticket) => Some(ticket),
             _ => self.find(contender, shards),
         }
     }
@@ -264,11 +331,11 @@ impl<'n> Contenders<'n> {
         }
     }
 
-    fn withdraw(&self, ticket: u64, place: &Place) {
-        place.shards.iter().for_each(|shard| {
+    fn stand(&self, ticket: u64, shards: &ShardMask, standing: Standing) {
+        for shard in shards.iter() {
             self.latches
-                .set_standing(shard, (ticket, self.core), Standing::Gone);
-        });
+                .set_standing(shard, (ticket, self.core), standing);
+        }
     }
 }
 
@@ -277,7 +344,7 @@ impl Drop for Contenders<'_> {
         self.places
             .take()
             .iter()
-            .for_each(|(id, place)| self.withdraw(id.1, place));
+            .for_each(|(id, place)| self.stand(id.1, &place.shards, Standing::Gone));
     }
 }
 

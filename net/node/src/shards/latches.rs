@@ -59,6 +59,10 @@ pub(super) enum Standing {
     Reserving,
     /// It keeps its place, but lets others pass: it has a long wait elsewhere.
     Aside,
+    /// It waits for a lock, and reserves the token when one [ends](Latches::unpark). Meanwhile it may also stand aside.
+    Parked {
+        is_aside: bool,
+    },
     Gone,
 }
 
@@ -80,6 +84,8 @@ struct Latch {
 struct Queue {
     reserving: BTreeSet<(u64, Taker)>,
     aside: BTreeSet<(u64, Taker)>,
+    parked: BTreeSet<(u64, Taker)>,
+    unlocks_count: u64,
 }
 
 /// Those of one node.
@@ -168,15 +174,42 @@ impl Latches {
         let mut queue = lock(&latch.queue);
         queue.reserving.remove(&ticket);
         queue.aside.remove(&ticket);
+        queue.parked.remove(&ticket);
+        queue
+            .parked
+            .extend(matches!(standing, Standing::Parked { .. }).then_some(ticket));
         match standing {
             Standing::Reserving => _ = queue.reserving.insert(ticket),
-            Standing::Aside => _ = queue.aside.insert(ticket),
-            Standing::Gone => queue
+            Standing::Aside | Standing::Parked { is_aside: true } => _ = queue.aside.insert(ticket),
+            _ => queue
                 .aside
                 .first()
                 .into_iter()
                 .for_each(|&(_, next)| self.signal(next)),
         }
+        self.publish_first(latch, &queue);
+    }
+
+    /// For the holder, when a lock has ended. So nobody gets the token before those who have waited for that.
+    pub(super) fn unpark(&self, shard: ShardIndex) {
+        let latch = &self.by_shard[shard.index()];
+        let queue = &mut *lock(&latch.queue);
+        queue.reserving.append(&mut queue.parked);
+        queue.unlocks_count += 1;
+        self.publish_first(latch, queue);
+    }
+
+    pub(super) fn unlocks_count(&self, shard: ShardIndex) -> u64 {
+        lock(&self.by_shard[shard.index()].queue).unlocks_count
+    }
+
+    pub(super) fn is_parked(&self, shard: ShardIndex, ticket: (u64, Taker)) -> bool {
+        lock(&self.by_shard[shard.index()].queue)
+            .parked
+            .contains(&ticket)
+    }
+
+    fn publish_first(&self, latch: &Latch, queue: &Queue) {
         let first = queue.reserving.first().map_or(0, |(_, taker)| taker.0);
         let replace = |state: u32| {
             (state >> FIRST_SHIFT != first).then_some(first << FIRST_SHIFT | state & HOLDER)

@@ -64,7 +64,7 @@ pub(crate) struct Batch {
     pub(crate) home: usize,
     /// Its commands have used up a time slice.
     pub(crate) is_slow: bool,
-    /// Its next command waits for a blocked client.
+    /// Its next command waits for a blocked client or a hand-over.
     pub(crate) waits_for_key: bool,
     /// Its next command is long, or waits for a long one. So its sender has to execute the rest.
     pub(crate) is_returned: bool,
@@ -93,8 +93,10 @@ pub(crate) enum Attempt {
     Paused,
     /// It was not executed: a blocked client comes first.
     WaitsForKey,
-    /// It was not executed: a long command has its key, or its string is on flash. Other clients' commands must not wait for it.
-    WaitsAlone,
+    /// It waits for the disk,
+    WaitsForDisk,
+    /// or for a long command. Other clients' commands may pass it.
+    WaitsForLock,
     /// It was not executed: it is a long command.
     TakesLong,
 }
@@ -196,7 +198,7 @@ impl Batch {
                 Attempt::Done => self.replies.bytes.len(),
                 Attempt::NotOwned => NOT_EXECUTED,
                 Attempt::Paused => return false,
-                Attempt::WaitsAlone | Attempt::TakesLong => {
+                Attempt::WaitsForDisk | Attempt::WaitsForLock | Attempt::TakesLong => {
                     self.is_returned = true;
                     return false;
                 }

@@ -142,12 +142,12 @@ fn only_a_long_hold_lets_others_pass() {
 
         latches.set_hold(ShardIndex(0), Hold::Long);
         assert_eq!(contenders.ready().len(), 1, "it must learn of that");
-        assert!(others.is_behind(WHO, &mask(&[1])) && latches.try_take(1, busy));
+        assert!(latches.has_older(ShardIndex(1), u64::MAX) && latches.try_take(1, busy));
 
         latches.set_hold(ShardIndex(0), Hold::Blocked);
         contenders.wait(WHO, &mask(&[0, 1]), false);
         assert!(
-            !others.is_behind(WHO, &mask(&[1])),
+            others.admit_long(WHO, &mask(&[1])),
             "even long scripts pass"
         );
 
@@ -157,5 +157,28 @@ fn only_a_long_hold_lets_others_pass() {
         assert!(contenders.call(contenders.ready()[0]));
         contenders.end_calls();
         assert!(latches.try_take(0, busy), "a place ends with its call");
+    });
+}
+
+#[test]
+fn the_end_of_a_lock_goes_to_those_who_have_waited() {
+    loom::model(|| {
+        let latches = Latches::new(2);
+        let [busy, waiting] = [0, 1].map(|core| Taker::core(ShardIndex(core)));
+        let [others, contenders] = [busy, waiting].map(|core| Contenders::new(&latches, core));
+        contenders.park(WHO, &mask(&[0, 1]), true);
+        assert!(contenders.ready().is_empty() && others.admit_long(WHO, &mask(&[1])));
+
+        assert!(latches.try_take(0, busy));
+        latches.unpark(ShardIndex(0));
+        latches.release(0, busy);
+        assert!(latches.receiver(waiting).is_set() && !latches.try_take(0, busy));
+
+        assert!(contenders.call(contenders.ready()[0]));
+        contenders.note_served(WHO, &mask(&[0, 1]));
+        contenders.park(WHO, &mask(&[0, 1]), true);
+        contenders.end_calls();
+        assert!(latches.try_take(0, busy), "brief commands pass");
+        assert!(!others.admit_long(WHO, &mask(&[0])), "long ones don't");
     });
 }

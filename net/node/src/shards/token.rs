@@ -11,7 +11,7 @@
 use std::cell::UnsafeCell;
 
 use fulmar_cluster::ShardIndex;
-use fulmar_shard::Shard;
+use fulmar_shard::{Shard, ShardMask};
 
 use super::latches::{Hold, Latches, Taker};
 
@@ -159,6 +159,12 @@ impl<'n, T> Tokens<'n, T> {
         }
     }
 
+    /// A lock of the held shards has ended.
+    pub(crate) fn unpark(&self) {
+        self.held()
+            .for_each(|shard| self.cells.latches.unpark(shard));
+    }
+
     /// Tells others for how long the held tokens are taken.
     pub(crate) fn set_hold(&self, hold: Hold) {
         for shard in self.held() {
@@ -173,6 +179,10 @@ impl<'n, T> Tokens<'n, T> {
 
     pub(crate) fn is_blocked(&self, shard: ShardIndex) -> bool {
         self.hold(shard) == Hold::Blocked
+    }
+
+    pub(crate) fn is_any_blocked(&self, shards: &ShardMask) -> bool {
+        self.scripted_count() > 0 && shards.iter().any(|shard| self.is_blocked(shard))
     }
 
     pub(crate) fn is_held_long(&self, shard: ShardIndex) -> bool {

@@ -60,14 +60,13 @@ impl SnapshotWork {
 pub(super) fn take_all<'n>(dispatcher: &Dispatcher<'n>) -> Option<Tokens<'n>> {
     let mut tokens = dispatcher.tokens();
     let all = ShardMask::first(tokens.shards_count());
-    if !tokens.try_take_all(all.iter()) {
-        dispatcher.contenders.wait(Contender::Chores, &all, false);
+    dispatcher
+        .take_all(&all, Contender::Snapshot, &mut tokens)
+        .ok()?;
+    tokens.for_each(|shard| shard.settle_intents(None, dispatcher.placement()));
+    if all.iter().any(|shard| tokens.shard(shard).has_locks()) {
+        dispatcher.contenders.park(Contender::Snapshot, &all, true);
         return None;
     }
-    tokens.for_each(|shard| shard.settle_intents(None, dispatcher.placement()));
-    let locked_count = all
-        .iter()
-        .filter(|&shard| tokens.shard(shard).drain_locks(dispatcher.now()))
-        .count();
-    (locked_count == 0).then_some(tokens)
+    Some(tokens)
 }

@@ -127,7 +127,7 @@ impl Client {
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         context.require_no_pending()?;
-        self.require_room_for_foreign_keys()?;
+        self.require_room_for_foreign_keys(context.output)?;
         let selected = last_selected(&self.transaction, context.dispatcher.process().databases());
         let (gather, sequel) = match request.spec.id {
             CommandId::EXEC => match self.take_queue(context)? {

@@ -52,7 +52,7 @@ impl Job for Slices {
                 CommandError::TryAgain
             }
             Err(Halt::Refuse(error)) => error,
-            Err(halt) => return Err(halt),
+            Err(halt) => return Err(context.queue_for_locks(halt, spec, &mask)),
         };
         if is_begun && spec.is_write() {
             return Err(CommandError::OutcomeUnknown.into());

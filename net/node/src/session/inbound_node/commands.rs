@@ -34,6 +34,7 @@ use crate::request::jobs::key_dump;
 use crate::request::jobs::{acks, news, scan};
 use crate::request::{Client, Context, Origin, Request, Stage};
 use crate::session::stop::{Stop, stop_for};
+use crate::shards::contenders::Contender;
 use crate::wire::form::{Keep, ReplyRoom, with_sink};
 use crate::wire::translate::append_reply;
 
@@ -245,9 +246,10 @@ impl InboundNodeSession {
         }
         let now = context.dispatcher.now().cluster_time();
         let ranges = ranges_of(args, context.dispatcher);
-        let contender = || context.dispatcher.contenders.defer(context.id);
+        let contender =
+            || Contender::Deferred(context.id, context.dispatcher.contenders.draw_ticket());
         (!(self.deferred).try_push((forwarded, state), args, ranges, now, contender))
-            .then(|| try_later(context))
+            .then(|| stop_for(Event::Cluster, context))
     }
 
     /// Tries the waiting commands, if it is time to. If this must stop, returns why.
@@ -310,11 +312,11 @@ impl InboundNodeSession {
         command: &mut DeferredCommand<ForwardedCommand>,
         context: &mut Context<'_, '_>,
     ) -> Result<bool, Stop> {
-        if let State::Running(job) = &mut command.state {
+        if let State::Running(job, event) = &mut command.state {
             let stepped = job.step(&mut self.client, context);
             // A reply that was given up leaves a job that repeats its command. That must pass the checks below.
             if self.client.take_job().is_none() {
-                return Ok(stepped.is_ok());
+                return Ok(stepped.map_err(|next| *event = next).is_ok());
             }
             command.state = State::Waiting;
         }
@@ -348,7 +350,7 @@ impl InboundNodeSession {
                 Some(running) if running.job.stage() == Stage::Blocked => {
                     self.blocked.push(running);
                 }
-                running => return Ok(running.map(State::Running)),
+                running => return Ok(running.map(|job| State::Running(job, Event::Step))),
             },
             Err(Halt::Wait(Event::Step)) => return Ok(Some(State::Working)),
             Err(Halt::Refuse(error)) => (context.dispatcher).refuse(
@@ -357,13 +359,10 @@ impl InboundNodeSession {
                 forwarded.form(),
                 context.output.replies(),
             ),
-            Err(Halt::Wait(Event::Turn)) if context.tokens.scripted_count() == 0 => {
-                return Err(Stop::Again);
-            }
-            Err(Halt::Wait(Event::Reply | Event::Shard))
+            Err(Halt::Wait(event @ (Event::Turn | Event::Batch | Event::Reply | Event::Shard)))
                 if context.tokens.scripted_count() == 0 =>
             {
-                return Err(Stop::Wait);
+                return Err(stop_for(event, context));
             }
             Err(Halt::Wait(Event::Key | Event::Lock)) => {
                 context.dispatcher.wait(Wake::Keys, context.id);
@@ -612,15 +611,6 @@ impl InboundNodeSession {
         self.client.stand_in(origin, options.may_read_replica, user);
         (self.client.state.write_id, self.client.state.database) = (write_id, database);
         self.client.attempt(request, context)
-    }
-}
-
-/// Has the connection served again soon. Beside long scripts that is in each turn, so that it does not miss the
-/// gap between two of them.
-pub(super) fn try_later(context: &mut Context<'_, '_>) -> Stop {
-    match context.tokens.scripted_count() {
-        0 => stop_for(Event::Cluster, context),
-        _ => Stop::Again,
     }
 }
 

@@ -14,6 +14,7 @@ use fulmar_commands::table::{Merge, Scope, lookup};
 use fulmar_protocol::node::{AS_USER, AS_WAITER};
 
 use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::Event;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::request::RunningJob;
 use crate::shards::contenders::Contender;
@@ -39,7 +40,8 @@ pub(super) enum State {
     Waiting,
     /// It is attempted in each turn.
     Working,
-    Running(RunningJob),
+    /// With what the job waits for.
+    Running(RunningJob, Event),
 }
 
 impl State {
@@ -55,6 +57,8 @@ pub(super) struct Deferred<H> {
     bytes: usize,
     jobs_bytes: usize,
     is_busy: bool,
+    /// Some of them can take a step in the next turn.
+    pub(super) needs_turn: bool,
 }
 
 impl<H> Deferred<H> {
@@ -65,6 +69,7 @@ impl<H> Deferred<H> {
             bytes: 0,
             jobs_bytes: 0,
             is_busy: false,
+            needs_turn: false,
         }
     }
 
@@ -118,7 +123,11 @@ impl<H> Deferred<H> {
         self.ranges.insert_all(&command.ranges);
         self.bytes += command.args.heap_bytes();
         self.is_busy |= command.state.is_busy();
-        if let State::Running(running) = &command.state {
+        self.needs_turn |= matches!(
+            command.state,
+            State::Working | State::Running(_, Event::Step | Event::Turn)
+        );
+        if let State::Running(running, _) = &command.state {
             self.jobs_bytes += running.job.heap_bytes();
         }
         self.commands.push_back(command);
