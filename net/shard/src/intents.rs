@@ -21,6 +21,9 @@ pub trait IntentOwner: Send + Sync {
     /// Keeps it from committing, unless it has.
     fn abort(&self);
 
+    /// Whether it has committed before this cut of replication began, or may be doing so.
+    fn is_before(&self, cut: u64) -> bool;
+
     /// Does its writes to this shard, if it has committed and they are not done.
     fn finish(&self, shard: &mut Shard, placement: &Placement<'_>);
 }
@@ -97,7 +100,13 @@ impl Shard {
     /// Whether a command must look at its locks, waiters and intents first.
     #[inline]
     pub fn may_delay(&self) -> bool {
-        self.has_locks() || self.has_waiters() || !self.consumers.intents.writes.owners.is_empty()
+        self.has_locks() || self.has_waiters() || self.has_write_intents()
+    }
+
+    /// Whether split commands may have yet to write to it.
+    #[inline]
+    pub fn has_write_intents(&self) -> bool {
+        !self.consumers.intents.writes.owners.is_empty()
     }
 
     /// Notes that `owner` reads these keys or will write them. Their earlier intents must be settled.
@@ -137,25 +146,38 @@ impl Shard {
         until
     }
 
-    /// Aborts or finishes the commands that mean to write this key, or any. To be called before it is used.
-    pub fn settle_intents(&mut self, key: Option<&Key<'_>>, placement: &Placement<'_>) {
-        for owner in self.consumers.intents.writes.abort(key) {
-            owner.finish(self, placement);
+    /// Aborts the commands that mean to write this key, or any. The caller must finish them, since they may have committed.
+    #[must_use]
+    pub fn abort_writers(&self, key: Option<&Key<'_>>) -> Vec<Arc<dyn IntentOwner>> {
+        self.consumers.intents.writes.abort(key)
+    }
+
+    /// Finishes the commands that belong into a cut of replication.
+    pub fn settle_intents_before(&mut self, cut: u64, placement: &Placement<'_>) {
+        let owners = self
+            .consumers
+            .intents
+            .writes
+            .owners
+            .iter()
+            .filter_map(|(_, owner)| owner.upgrade());
+        for owner in Vec::from_iter(owners.filter(|owner| owner.is_before(cut))) {
+            // Then its cut is certain.
+            owner.abort();
+            if owner.is_before(cut) {
+                owner.finish(self, placement);
+            }
         }
     }
 
-    /// Settles all before one of their keys can expire. To be called before the engine learns the time.
+    /// Whether all intents must be settled before the engine learns this time, since one of their keys can expire.
     #[inline]
-    pub fn settle_due_intents(&mut self, now: Time, placement: &Placement<'_>) {
-        if self
-            .consumers
+    pub fn take_due_intents(&mut self, now: Time) -> bool {
+        self.consumers
             .intents
             .writes_until
             .take_if(|until| *until <= now)
             .is_some()
-        {
-            self.settle_intents(None, placement);
-        }
     }
 
     fn first_deadline(&self, keys: &[Key<'_>], now: Now) -> Time {

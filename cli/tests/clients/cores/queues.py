@@ -56,8 +56,8 @@ def busy_cores_starve_no_command(context):
                 equal(link.ok("DBSIZE"), 48 + len(KEYS), "DBSIZE")
 
 
-@check(timeout=60, **ONCE)
-def split_commands_are_never_seen_in_part(context):
+def require_whole_commands(port, readers):
+    """Clients change all keys together at `port`, while these connections read them."""
     def change(link, number):
         if number == 0:
             require(link.ok("DEL", *KEYS) in (0, len(KEYS)), "DEL finds a part")
@@ -65,10 +65,37 @@ def split_commands_are_never_seen_in_part(context):
         else:
             equal(len(set(transact(link, [("INCR", key) for key in KEYS]))), 1, "different counts")
 
-    with context.serve(shards=8, dispatch="message") as server, Connection(server.port) as link, repeating(server.port, 3, change):
-        for _ in range(500):
+    with repeating(port, 3, change):
+        for link in readers * 400:
             equal(len(set(link.ok("MGET", *KEYS))), 1, "different values")
             require(link.ok("EXISTS", *KEYS) in (0, len(KEYS)), "EXISTS finds a part")
+
+
+@check(timeout=60, **ONCE)
+def split_commands_are_never_seen_in_part(context):
+    for eviction in ("allkeys-lru", "noeviction"):
+        with context.serve(shards=8, dispatch="message", eviction=eviction) as server, Connection(server.port) as link:
+            require_whole_commands(server.port, [link])
+
+
+@check(timeout=120, **ONCE)
+def other_nodes_see_split_commands_whole(context):
+    with Cluster(context, 2, layout="whole", shards=6, dispatch="message") as cluster:
+        primary, replica = by_role(cluster)
+        with replica.connect() as forwarding, Connection(replica.replica_port, 30) as local:
+            require_whole_commands(primary.port, [forwarding, local, local])
+        cluster.verify()
+
+
+@check(timeout=120, **ONCE)
+def the_parts_of_each_node_are_split(context):
+    with Cluster(context, 2, shards=4, dispatch="message") as cluster, cluster.nodes[0].connect() as link:
+        for length in (1, 3_000, 100_000):
+            values = [os.urandom(length) for _ in KEYS]
+            pairs = [word for pair in zip(KEYS, values, strict=True) for word in pair]
+            replies = pipeline(link, [("MSET", *pairs), ("MGET", *KEYS), ("DEL", *KEYS[5:]), ("EXISTS", *KEYS)])
+            require(replies == [b"OK", values, len(KEYS) - 5, 5], f"wrong replies with values of {length} bytes")
+        cluster.verify()
 
 
 @check(timeout=120, **ONCE)
@@ -154,9 +181,10 @@ def long_commands_take_turns(context):
 
 @check(timeout=60, **ONCE)
 def a_core_sleeps_while_its_batches_wait(context):
-    with context.serve(shards=2, dispatch="message") as server, contextlib.ExitStack() as stack:
+    with context.serve(shards=4, dispatch="message") as server, contextlib.ExitStack() as stack:
         links = [stack.enter_context(Connection(server.port, 30)) for _ in range(100)]
         links[0].send(encode("EVAL", "while true do redis.call('GET', KEYS[1]) end", 1, "held"))
+        links[1].ok("DEBUG", "SLEEP", 0.2)
         for link in links[2:]:
             link.send(encode("GET", "held") * 128)
 
@@ -168,7 +196,7 @@ def a_core_sleeps_while_its_batches_wait(context):
         before = turns()
         counts = [new - old for old, new in zip(before, turns(), strict=True)]
         links[1].ok("SCRIPT", "KILL")
-        require(min(counts) < 500, f"the cores have taken {counts} turns")
+        require(sorted(counts)[-2] < 500, f"the cores have taken {counts} turns")
 
 
 @check(timeout=120, **ONCE)

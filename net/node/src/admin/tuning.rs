@@ -120,9 +120,11 @@ impl NodeHandle<'_, '_> {
                     if let Some(tokens) = &mut self.tokens {
                         for shard in (0..process.config.shards).map(ShardIndex) {
                             if tokens.try_take(shard) {
-                                tokens
-                                    .shard(shard)
-                                    .settle_intents(None, &process.placement());
+                                process.settle_intents(
+                                    (shard, None),
+                                    tokens,
+                                    self.dispatcher.now(),
+                                );
                                 tokens.shard(shard).set_eviction(eviction);
                             }
                         }

@@ -5,6 +5,8 @@
 //! # Invariants
 //! 1. A write first closes the present cut on all its shards, or has them all before that cut begins. So it is in one cut.
 //! 2. One cut is open at a time, and its followers are the same for all shards.
+//! 3. Core 0 closes a cut for the *idle* shards, without their tokens. A write marks its shards as active before it reads the number,
+//!    and core 0 raises the number before it reads the marks. So no shard counts as idle that has a write for that cut.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -14,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use fulmar_cluster::replication::{Address, BATCH_BYTES_MAX, Cut, Flow, Replication};
 use fulmar_cluster::{NodeId, ShardIndex, Time};
 use fulmar_protocol::node::{Encoder, Purpose};
-use fulmar_shard::{Account, Budget, Charge, Labels, Now, Shard, ShardStore};
+use fulmar_shard::{Account, Budget, Charge, Labels, Now, Placement, Shard, ShardStore};
 use smallvec::SmallVec;
 
 use crate::link::links::{Links, Remote};
@@ -27,7 +29,7 @@ const PART_BYTES_MIN: usize = 1 << 20;
 pub(super) const PART_BYTES_MAX: usize = 8 << 20;
 /// A longer buffer is not kept for the next cut.
 const KEPT_BYTES_MAX: usize = 64 * 1_024;
-/// Without writes there is a cut this often, for the reports of reads.
+/// All shards take part in a cut this often, for the reports of reads.
 const IDLE_MS: u64 = 100;
 
 pub(crate) struct OutgoingCuts {
@@ -46,7 +48,24 @@ struct Number(AtomicU64);
 /// What one shard and core 0 tell each other.
 struct Part {
     closed: Number,
+    /// It may have something to send, or waits for an answer. The first shard always counts as active.
+    is_active: AtomicBool,
     state: Mutex<PartState>,
+}
+
+impl Part {
+    #[inline]
+    fn activate(&self) {
+        if !self.is_active.load(SeqCst) {
+            self.is_active.store(true, SeqCst);
+        }
+    }
+
+    /// True for the one caller that is to close this cut.
+    #[inline]
+    fn claim(&self, number: u64) -> bool {
+        self.closed.0.load(Relaxed) < number && self.closed.0.fetch_max(number, SeqCst) < number
+    }
 }
 
 struct PartState {
@@ -85,6 +104,7 @@ impl OutgoingCuts {
     pub(crate) fn new(shards_count: usize, budget: &Arc<Budget>) -> Self {
         let part = |_| Part {
             closed: Number::default(),
+            is_active: AtomicBool::new(true),
             state: Mutex::new(PartState {
                 streams: BTreeMap::new(),
                 labels: Labels::default(),
@@ -105,17 +125,35 @@ impl OutgoingCuts {
     }
 
     pub(crate) fn is_open_at(&self, shard: ShardIndex) -> bool {
-        self.parts[shard.index()].closed.0.load(Relaxed) != self.number.0.load(SeqCst)
+        self.parts[shard.index()].closed.0.load(Relaxed) != self.number()
     }
 
-    /// Closes the present cut on all held shards. True if that completes it, so that core 0 must be woken.
+    /// The number of the present cut. Writes belong to the next.
+    pub(crate) fn number(&self) -> u64 {
+        self.number.0.load(SeqCst)
+    }
+
+    /// Closes the present cut on all held shards, before a write or not. True if that completes it, so that core 0 must be woken.
     #[inline]
-    pub(crate) fn close(&self, tokens: &mut Tokens<'_>, now: Now) -> bool {
-        let (number, mut is_complete) = (self.number.0.load(SeqCst), false);
-        if number != 0 {
+    pub(crate) fn close(
+        &self,
+        tokens: &mut Tokens<'_>,
+        will_write: bool,
+        placement: &Placement<'_>,
+        now: Now,
+    ) -> bool {
+        let mut is_complete = false;
+        // All shards are active until they have closed a cut.
+        if self.number() != 0 {
+            let part_of = |shard: &Shard| &self.parts[shard.index().index()];
+            if will_write {
+                tokens.for_each(|shard| part_of(shard).activate());
+            }
+            let number = self.number();
             tokens.for_each(|shard| {
-                if self.parts[shard.index().index()].closed.0.load(Relaxed) != number {
-                    is_complete |= self.close_part(shard, number, now);
+                if part_of(shard).claim(number) {
+                    shard.settle_intents_before(number, placement);
+                    is_complete |= self.close_part(shard, now);
                 }
             });
         }
@@ -123,7 +161,7 @@ impl OutgoingCuts {
     }
 
     #[inline(never)]
-    fn close_part(&self, shard: &mut Shard, number: u64, now: Now) -> bool {
+    fn close_part(&self, shard: &mut Shard, now: Now) -> bool {
         let part = &self.parts[shard.index().index()];
         let (bytes_max, changes_count) = (part_bytes_max(shard), shard.changes_count());
         let mut state = lock(&part.state);
@@ -142,13 +180,15 @@ impl OutgoingCuts {
             state.charge.set(bytes);
         }
         drop(state);
-        part.closed.0.store(number, Relaxed);
         self.open_count.fetch_sub(1, SeqCst) == 1
     }
 
     /// Tells core 0 how a shard's streams stand.
     pub(crate) fn report(&self, shard: &mut Shard, now: Now) -> Pressure {
-        let mut state = lock(&self.parts[shard.index().index()].state);
+        let part = &self.parts[shard.index().index()];
+        let mut state = lock(&part.state);
+        let mut is_active =
+            shard.index() == ShardIndex(0) || shard.has_write_intents() || state.streams.is_empty();
         let (bytes_max, changes_count) = (part_bytes_max(shard) as u64, shard.changes_count());
         let mut pressure = Pressure::default();
         shard.replicate(now, |replication, _| {
@@ -157,6 +197,8 @@ impl OutgoingCuts {
                 let before = std::mem::replace(&mut stream.flow, replication.flow_to(node));
                 pressure.wants_cut |=
                     stream.flow.has_news || before.is_congested && !stream.flow.is_congested;
+                is_active |=
+                    stream.flow.has_news || stream.flow.silent_since.is_some() || !stream.is_exact;
                 if stream.is_awaited {
                     let unsent_bytes =
                         (changes_count - stream.changes_count) * stream.flow.entry_bytes;
@@ -165,11 +207,19 @@ impl OutgoingCuts {
                 }
             }
         });
+        if part.is_active.load(Relaxed) != is_active {
+            part.is_active.store(is_active, SeqCst);
+        }
         pressure
     }
 
-    fn for_each_stream(&self, mut visit: impl FnMut(NodeId, &mut Stream)) {
-        for part in &self.parts {
+    /// Visits those of the active shards, or of all.
+    fn for_each_stream(&self, is_for_all: bool, mut visit: impl FnMut(NodeId, &mut Stream)) {
+        for part in self
+            .parts
+            .iter()
+            .filter(|part| is_for_all || part.is_active.load(SeqCst))
+        {
             lock(&part.state)
                 .streams
                 .iter_mut()
@@ -258,7 +308,11 @@ pub(crate) struct CutLeader {
     included: Option<SmallVec<[NodeId; 4]>>,
     /// A follower was left out of the last cut.
     is_owed: bool,
-    began_at: Time,
+    /// The shards that close the open cut themselves.
+    active: Vec<ShardIndex>,
+    /// The included and the awaited followers, as all shards know them. They are told again when that changes, and at `tells_all_at`.
+    told: [SmallVec<[NodeId; 4]>; 2],
+    tells_all_at: Time,
 }
 
 impl CutLeader {
@@ -275,8 +329,8 @@ impl CutLeader {
         self.included
             .iter_mut()
             .for_each(|all| all.retain(|node| !broken.has(*node)));
-        self.is_owed = true;
-        cuts.for_each_stream(|node, stream| {
+        (self.is_owed, self.tells_all_at) = (true, Time(0));
+        cuts.for_each_stream(true, |node, stream| {
             if broken.has(node) {
                 *stream = Stream {
                     is_broken: true,
@@ -296,17 +350,15 @@ impl CutLeader {
         mut is_awaited: impl FnMut(&Links, NodeId, u64) -> bool,
     ) {
         if self.is_open()
-            || !(cuts.is_wanted.swap(false, SeqCst)
-                || self.is_owed
-                || now.ms_since(self.began_at) >= IDLE_MS)
+            || !(cuts.is_wanted.swap(false, SeqCst) || self.is_owed || now >= self.tells_all_at)
         {
             return;
         }
         let mut flows = SmallVec::<[(NodeId, Flow); 16]>::new();
-        cuts.for_each_stream(|node, stream| flows.push((node, stream.flow)));
+        cuts.for_each_stream(false, |node, stream| flows.push((node, stream.flow)));
         flows.sort_unstable_by_key(|&(node, _)| node);
         let (mut included, mut awaited) = (SmallVec::new(), SmallVec::<[NodeId; 4]>::new());
-        (self.is_owed, self.began_at) = (false, now);
+        self.is_owed = false;
         for all in flows.chunk_by(|one, next| one.0 == next.0) {
             let (node, flows) = (all[0].0, || all.iter().map(|(_, flow)| flow));
             let link = Remote::Node(node).link_for(Purpose::Replicate);
@@ -326,15 +378,31 @@ impl CutLeader {
                 awaited.push(node);
             }
         }
-        cuts.for_each_stream(|node, stream| {
+        let is_for_all = now >= self.tells_all_at || self.told.each_ref() != [&included, &awaited];
+        cuts.for_each_stream(is_for_all, |node, stream| {
             (stream.is_included, stream.is_awaited) =
                 (included.contains(&node), awaited.contains(&node));
         });
+        if is_for_all {
+            (self.told, self.tells_all_at) = ([included.clone(), awaited], now.plus_ms(IDLE_MS));
+        }
         if !included.is_empty() {
             self.included = Some(included);
-            cuts.open_count.store(cuts.parts.len(), SeqCst);
-            cuts.number.0.fetch_add(1, SeqCst);
+            self.open(cuts, is_for_all);
         }
+    }
+
+    fn open(&mut self, cuts: &OutgoingCuts, is_for_all: bool) {
+        cuts.open_count.store(cuts.parts.len(), SeqCst);
+        let number = cuts.number.0.fetch_add(1, SeqCst) + 1;
+        let active = (0..)
+            .map(ShardIndex)
+            .zip(&cuts.parts)
+            .filter(|(_, part)| is_for_all || part.is_active.load(SeqCst) || !part.claim(number));
+        self.active.clear();
+        self.active.extend(active.map(|(shard, _)| shard));
+        cuts.open_count
+            .fetch_sub(cuts.parts.len() - self.active.len(), SeqCst);
     }
 
     /// Sends the open cut, if all shards have closed it.
@@ -342,13 +410,17 @@ impl CutLeader {
         let Some(included) = self.included.take_if(|_| cuts.open_count.load(SeqCst) == 0) else {
             return;
         };
-        let mut parts: SmallVec<[_; 16]> =
-            cuts.parts.iter().map(|part| lock(&part.state)).collect();
+        let mut parts: SmallVec<[_; 16]> = self
+            .active
+            .iter()
+            .map(|shard| lock(&cuts.parts[shard.index()].state))
+            .collect();
         for node in included {
             let streams = || parts.iter().map(|part| part.streams.get(&node));
             let cut = Cut {
                 batches_count: streams().flatten().map(|one| one.batches_count).sum(),
-                is_exact: streams().all(|one| one.is_some_and(|one| one.is_exact)),
+                is_exact: streams()
+                    .all(|one| one.is_some_and(|one| one.is_included && one.is_exact)),
                 labels: parts[0].labels.to_bits(),
             };
             let link = Remote::Node(node).link_for(Purpose::Replicate);
@@ -364,7 +436,7 @@ impl CutLeader {
         }
         for part in &mut parts {
             for stream in part.streams.values_mut() {
-                (stream.batches_count, stream.is_exact) = (0, false);
+                stream.batches_count = 0;
                 stream.frames.clear();
                 stream.frames.shrink_to(KEPT_BYTES_MAX);
             }

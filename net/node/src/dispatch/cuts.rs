@@ -18,15 +18,19 @@ impl Dispatcher<'_> {
     #[inline]
     pub(crate) fn align_with_cuts(&mut self, access: Access, tokens: &mut Tokens<'_>) {
         match access {
-            Access::Write if !Bug::WritesIntoOpenCut.is_on() => self.close_cut(tokens),
+            Access::Write if !Bug::WritesIntoOpenCut.is_on() => self.close_cut(tokens, true),
             Access::ReadStale => self.process.incoming_cuts.apply_all(tokens, self.now()),
             _ => {}
         }
     }
 
     #[inline]
-    pub(super) fn close_cut(&mut self, tokens: &mut Tokens<'_>) {
-        if self.process.outgoing_cuts.close(tokens, self.now()) {
+    pub(super) fn close_cut(&mut self, tokens: &mut Tokens<'_>, will_write: bool) {
+        if self
+            .process
+            .outgoing_cuts
+            .close(tokens, will_write, &self.placement, self.now())
+        {
             self.note_written(LEADER);
         }
     }
@@ -90,14 +94,14 @@ impl Dispatcher<'_> {
             return;
         }
         nodes.begin_cut(cuts, now);
-        self.close_cut(own);
+        self.close_cut(own, false);
         for shard in (1..self.process.config.shards)
             .map(ShardIndex)
             .filter(|&shard| cuts.is_open_at(shard))
         {
             let mut tokens = self.tokens();
             match self.may_use(shard) && tokens.try_take(shard) {
-                true => self.close_cut(&mut tokens),
+                true => self.close_cut(&mut tokens, false),
                 false => self.note_written(shard),
             }
         }

@@ -2,7 +2,7 @@
 
 use fulmar_cluster::Range;
 use fulmar_commands::table::{CommandSpec, Scope};
-use fulmar_shard::{KeyLock, Now, Resumption, ShardMask};
+use fulmar_shard::{Access, KeyLock, Now, Resumption, ShardMask};
 
 use super::Dispatcher;
 use super::fiber::Fiber;
@@ -39,11 +39,12 @@ impl Locked {
     pub(crate) fn resume<'n>(
         &self,
         tokens: &mut Tokens<'n>,
-        dispatcher: &Dispatcher<'n>,
+        dispatcher: &mut Dispatcher<'n>,
     ) -> Option<Resumption> {
         dispatcher
             .take_all(&self.shards, self.contender(), tokens)
             .ok()?;
+        dispatcher.align_with_cuts(Access::Write, tokens);
         self.shards
             .iter()
             .map(|shard| tokens.shard(shard).resume(self.owner, dispatcher.now()))

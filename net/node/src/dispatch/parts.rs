@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_engine::Key;
-use fulmar_shard::{IntentOwner, PREFETCH_KEYS_MAX, ShardIndex};
+use fulmar_shard::{PREFETCH_KEYS_MAX, ShardIndex};
 use smallvec::SmallVec;
 
 use super::Dispatcher;
-use super::halt::Attempt;
+use super::halt::{Attempt, Event};
 use crate::host::ConnectionId;
 use crate::locks::lock;
 use crate::shards::latches::{Hold, Taker};
@@ -16,11 +16,17 @@ use crate::shards::split::{Decision, Split};
 use crate::shards::token::Tokens;
 
 impl<'n> Dispatcher<'n> {
-    /// Replicas and subscribers need a command's writes together and in order, and a full server must refuse all or none.
+    /// Subscribers need a command's writes in order. After the commit no part can wait for flash, or be refused by a share.
     pub(crate) fn can_split_writes(&self) -> bool {
-        self.nodes.is_none()
-            && !self.process.budget.needs_claims()
+        self.disk.is_none()
+            && !self.process.budget.has_refusing_shares()
             && self.process.key_events.classes() == Default::default()
+    }
+
+    /// Aborts or finishes all split commands that mean to write to a shard.
+    pub(crate) fn settle_intents(&self, shard: ShardIndex, tokens: &mut Tokens<'_>) {
+        self.process
+            .settle_intents((shard, None), tokens, self.now());
     }
 
     /// Begins a round. The caller must hold no token.
@@ -55,7 +61,7 @@ impl<'n> Dispatcher<'n> {
             }
             if split.is_over() {
                 ended.push(split.origin.1);
-            } else if split.decision() == Decision::Aborted
+            } else if matches!(split.decision(), Decision::Aborted | Decision::GivenUp)
                 || self.take_for_chore(self.own, &mut tokens)
             {
                 self.run_part(&split, self.own, tokens);
@@ -72,15 +78,22 @@ impl<'n> Dispatcher<'n> {
             Decision::Open => self
                 .open_part(split, shard, &mut tokens)
                 .unwrap_or_else(|_| split.give_up()),
-            Decision::Committed => split.finish(tokens.shard(shard), &self.placement),
-            Decision::Aborted => {}
+            Decision::Committed => {
+                self.process
+                    .finish_part(&**split, shard, &mut tokens, self.now());
+                if self.nodes.is_some() {
+                    self.note_written(shard);
+                    self.limit_old_values(&mut tokens);
+                }
+            }
+            Decision::Aborted | Decision::GivenUp => {}
         }
         drop(tokens);
         split
             .us
             .fetch_add(self.host().clock_us().saturating_sub(since_us), Relaxed);
         if split.end_part() {
-            match split.end_round(self.now()) {
+            match split.end_round(self.now(), || self.process.outgoing_cuts.number()) {
                 true => self.send_parts(split),
                 false => self.send_split(split, split.origin.0),
             }
@@ -96,6 +109,9 @@ impl<'n> Dispatcher<'n> {
     ) -> Attempt {
         let mut keys = SmallVec::<[Key<'_>; PREFETCH_KEYS_MAX]>::new();
         for (spec, args, key) in split.commands_of(index) {
+            if self.disk.is_some() && tokens.shard(index).cache().has_stub(&key) {
+                return Err(Event::Disk.into());
+            }
             self.prepare_on_one((spec, &args), || spec.access(false), (index, &key), tokens)?;
             keys.push(key);
         }
@@ -106,7 +122,12 @@ impl<'n> Dispatcher<'n> {
         split.note_times(now.time.max(shard.cache().time()), until);
         if !split.is_write {
             split.execute(shard, &self.placement, now);
-        } else if !self.can_split_writes() {
+            if let Some(mut replies) = split.take_unwanted(index) {
+                self.cleanups.release(replies.take_leases());
+            }
+        } else if !self.can_split_writes()
+            || self.process.budget.needs_claims() && split.claim.is_none()
+        {
             split.give_up();
         }
         Ok(())

@@ -82,7 +82,9 @@ impl<'n> Dispatcher<'n> {
             }
             if may_delay {
                 if queue.is_some_and(|queue| queue.watches_count() > 0) {
-                    tokens.for_each(|shard| shard.settle_intents(None, &self.placement));
+                    shards
+                        .iter()
+                        .for_each(|shard| self.settle_intents(shard, tokens));
                 }
                 // The parts of a watched transaction must follow their reservations at once.
                 let passes_waiters = footprint.is_waiter || guard.is_some();
@@ -178,9 +180,8 @@ impl<'n> Dispatcher<'n> {
             let (needs_locks, mut is_locked) =
                 (spec.scope != Scope::AllShards || spec.is_write(), false);
             for index in shards.iter() {
-                let shard = tokens.shard(index);
-                shard.settle_intents(None, &self.placement);
-                is_locked |= needs_locks && shard.has_locks();
+                self.settle_intents(index, tokens);
+                is_locked |= needs_locks && tokens.shard(index).has_locks();
             }
             if is_locked {
                 return Err(Event::Lock.into());
@@ -199,9 +200,10 @@ impl<'n> Dispatcher<'n> {
         passes_waiters: bool,
         tokens: &mut Tokens<'_>,
     ) -> Attempt {
+        let only = (!tokens.shard(index).take_due_intents(self.now().time)).then_some(key);
+        self.process
+            .settle_intents((index, only), tokens, self.now());
         let shard = tokens.shard(index);
-        shard.settle_due_intents(self.now().time, &self.placement);
-        shard.settle_intents(Some(key), &self.placement);
         if shard.is_locked(key.bytes()) {
             Err(Event::Lock.into())
         } else if !passes_waiters

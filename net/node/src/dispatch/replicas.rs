@@ -54,11 +54,12 @@ impl Dispatcher<'_> {
             self.prefer_replication();
             return false;
         }
-        self.close_cut(&mut tokens);
+        self.close_cut(&mut tokens, false);
         let (shard, cuts) = (tokens.shard(self.own), &self.process.outgoing_cuts);
         self.has_unsent_writes = self.apply_cuts(shard);
         self.compression.is_due |= shard.has_new_strings() && self.may_compress();
-        let has_reports = self.worker.turn(shard, self.process, now);
+        let has_reports = self.worker.turn((self.own, &mut tokens), self.process, now);
+        let shard = tokens.shard(self.own);
         self.has_unsent_writes |= self
             .nodes
             .as_mut()
@@ -106,6 +107,16 @@ impl Dispatcher<'_> {
         let is_closed = gate.is_stale(self.now().cluster_time()) || gate.holds_back(range);
         // Commands that wait for a script have their own order, and end with BUSY.
         is_closed && self.bounds_lag() && !tokens.is_held_long(shard) && !tokens.is_blocked(shard)
+    }
+
+    /// A core that borrows a shard could fill the memory for its old values before the shard's own core gets to close the gate.
+    pub(crate) fn limit_old_values(&self, tokens: &mut Tokens<'_>) {
+        let cores = &self.process.cores;
+        tokens.for_each(|shard| {
+            if shard.take_old_values_alarm() {
+                cores[shard.index().index()].gate.mark_stale();
+            }
+        });
     }
 
     fn bounds_lag(&self) -> bool {

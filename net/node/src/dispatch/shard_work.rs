@@ -9,12 +9,13 @@ use std::sync::atomic::Ordering;
 use fulmar_cluster::decision::Ballot;
 use fulmar_cluster::message::HandOver;
 use fulmar_cluster::{NodeId, Range, Term, Time};
-use fulmar_shard::{Now, Shard};
+use fulmar_shard::{Now, Shard, ShardIndex};
 
 use crate::cluster::board::Work;
 use crate::cluster::shared::Shared;
 use crate::locks::lock;
 use crate::process::Process;
+use crate::shards::token::Tokens;
 
 /// How often a core looks for learners that are complete.
 const LEARNERS_CHECK_MS: u64 = 50;
@@ -34,7 +35,12 @@ pub(crate) struct ShardWorker {
 impl ShardWorker {
     /// To be called in each turn. Returns true if the control thread must be woken.
     #[inline]
-    pub(crate) fn turn(&mut self, shard: &mut Shard, process: &Process, now: Now) -> bool {
+    pub(crate) fn turn(
+        &mut self,
+        shard: (ShardIndex, &mut Tokens<'_>),
+        process: &Process,
+        now: Now,
+    ) -> bool {
         process.cluster.as_ref().is_some_and(|shared| {
             let has_work = shared.board.number() != self.done_number
                 || self.paused.is_some()
@@ -73,14 +79,23 @@ impl ShardWorker {
     }
 
     #[cold]
-    fn work(&mut self, shard: &mut Shard, process: &Process, shared: &Shared, now: Now) -> bool {
+    fn work(
+        &mut self,
+        (index, tokens): (ShardIndex, &mut Tokens<'_>),
+        process: &Process,
+        shared: &Shared,
+        now: Now,
+    ) -> bool {
         let board = &shared.board;
         let work = {
             let state = lock(&board.state);
             let is_new = std::mem::replace(&mut self.done_number, board.number()) != board.number();
             state.work.clone().filter(|_| is_new)
         };
-        let index = shard.index();
+        if work.is_some() {
+            process.settle_intents((index, None), tokens, now);
+        }
+        let shard = tokens.shard(index);
         let is_at_home = |range| process.homes.home(range) == index;
         let outcome = work.map(|work| {
             self.follow(&work, shared.own, is_at_home);

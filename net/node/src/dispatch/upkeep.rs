@@ -55,14 +55,13 @@ impl<'n> Dispatcher<'n> {
         let mut tokens = self.tokens();
         self.is_tick_due = !self.take_for_chore(self.own, &mut tokens);
         if !self.is_tick_due {
-            let due = if self.can_split_writes() {
-                self.now().time
-            } else {
-                Time::NEVER
-            };
-            tokens
-                .shard(self.own)
-                .settle_due_intents(due, &self.placement);
+            // Before their keys expire, or the shard gets settings that they have not counted on.
+            if tokens.shard(self.own).take_due_intents(self.now().time)
+                || !self.can_split_writes()
+                || self.process.budget.needs_claims()
+            {
+                self.settle_intents(self.own, &mut tokens);
+            }
             let key_rps = self.process.tuning.hot_key_rps();
             if key_rps != self.applied.hot_key_rps {
                 self.applied.hot_key_rps = key_rps;
@@ -124,10 +123,12 @@ impl<'n> Dispatcher<'n> {
         if !self.take_for_chore(self.own, &mut tokens) {
             return Some(self.now().time);
         }
+        if tokens.shard(self.own).take_due_intents(self.now().time) {
+            self.settle_intents(self.own, &mut tokens);
+        }
         let (shard, now) = (tokens.shard(self.own), self.now());
         let may_write = !self.process.snapshots.is_loading()
             && (self.nodes()).is_none_or(|nodes| nodes.shared().serving().executes(true));
-        shard.settle_due_intents(now.time, &self.placement);
         let for_fields = shard.expire_fields(now, items_max, may_write);
         if shard.advance(now.time, items_max) {
             return Some(now.time);

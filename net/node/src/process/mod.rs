@@ -2,6 +2,7 @@
 
 pub(crate) mod command_counters;
 pub(crate) mod core_handle;
+mod intents;
 mod shares;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -101,7 +101,7 @@ pub(crate) struct Client {
     /// A [long reply](super::jobs::long_reply) to its present command was given up.
     pub(crate) reads_at_once: bool,
     /// How often its present command was [split](super::jobs::split), and aborted.
-    pub(super) aborts_count: u8,
+    pub(crate) aborts_count: u8,
     /// Set while a command is executed that may wait for an element.
     pub(crate) waiter: Option<Arc<Waiter>>,
     /// What that command has left with [`Steps::Blocked`](fulmar_shard::Steps).

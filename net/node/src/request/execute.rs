@@ -82,7 +82,7 @@ impl Client {
 
     /// Whether another core could execute a command on its shard, since that needs nothing of this client.
     #[inline(always)]
-    pub(super) fn is_movable(&self, request: &Request<'_, '_>, context: &Context<'_, '_>) -> bool {
+    fn is_movable(&self, request: &Request<'_, '_>, context: &Context<'_, '_>) -> bool {
         !self.state.tracking.is_on()
             && !self.state.is_no_touch
             && request.chains.is_empty()

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::CommandError;
-use fulmar_shard::Access;
 use fulmar_shard::ShardMask;
 use fulmar_shard::{Outcome, Resumption, Shard, Writes};
 
@@ -95,9 +94,6 @@ pub(crate) fn resume_long_command<'c>(
         dispatcher.long_commands.put_back(long);
         return None;
     };
-    if long.locked.is_some() {
-        dispatcher.align_with_cuts(Access::Write, &mut long.tokens);
-    }
     let executing = long.tracking.map(|client| {
         process
             .tracking

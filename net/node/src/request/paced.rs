@@ -27,7 +27,7 @@ impl Client {
         );
         self.execute(request, context)?;
         if !request.spec.has_one_key {
-            context.limit_old_values();
+            context.dispatcher.limit_old_values(context.tokens);
         }
         let writes = context.tokens.take_large_writes();
         // Otherwise its reply is still to be made.
@@ -74,16 +74,6 @@ impl Context<'_, '_> {
                     dispatcher.is_held_back(process.homes.home(range), Some(range), self.tokens)
                 }),
             }
-    }
-
-    /// A core that borrows a shard could fill the memory for its old values before the shard's own core gets to close the gate.
-    fn limit_old_values(&mut self) {
-        let cores = &self.dispatcher.process().cores;
-        self.tokens.for_each(|shard| {
-            if shard.take_old_values_alarm() {
-                cores[shard.index().index()].gate.mark_stale();
-            }
-        });
     }
 
     /// Takes the last reply, which begins at `start`, out of the output until the replicas have its writes.

@@ -50,7 +50,10 @@ pub(crate) fn take_shard(
     }
     contenders.leave(Contender::RoamingScript);
     let shard = tokens.shard(index);
-    shard.settle_intents(None, placement);
+    // No script roams where there are cuts.
+    for owner in shard.abort_writers(None) {
+        owner.finish(shard, placement);
+    }
     shard.begin_command(now);
     let is_free = shard.reservations.is_empty() && !shard.has_locks();
     if !is_free {

@@ -8,7 +8,7 @@
 //! The command takes effect at the moment of its commit. Nobody waits for it, and it holds one shard at a time.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -16,14 +16,15 @@ use fulmar_commands::execute;
 use fulmar_commands::table::CommandSpec;
 use fulmar_engine::{Database, Key, Time};
 use fulmar_protocol::command::Argv;
-use fulmar_protocol::resp::RespVersion;
 use fulmar_shard::{
-    IntentOwner, KeyList, Now, Outcome, Pace, Placement, Shard, ShardIndex, ShardMask, Single,
+    Claim, IntentOwner, KeyList, Now, Outcome, Pace, Placement, Shard, ShardIndex, ShardMask,
+    Single, Writes,
 };
 use smallvec::SmallVec;
 
 use crate::host::ConnectionId;
 use crate::locks::lock;
+use crate::wire::form::ReplyForm;
 use crate::wire::replies::Replies;
 
 /// A part gives up its reads when it has copied more.
@@ -38,12 +39,17 @@ pub(crate) enum Decision {
     Open,
     Committed,
     Aborted,
+    /// Aborted for a reason that another attempt would meet again.
+    GivenUp,
 }
 
 pub(crate) struct Split {
     /// The core and the connection of its client.
     pub(crate) origin: (ShardIndex, ConnectionId),
-    version: RespVersion,
+    /// That of its whole reply.
+    form: ReplyForm,
+    /// Memory for its writes, where they could be refused.
+    pub(crate) claim: Option<Claim>,
     pub(crate) is_write: bool,
     args: KeyList,
     commands: Vec<Command>,
@@ -59,8 +65,9 @@ pub(crate) struct Split {
     last_part_ms: AtomicU64,
     first_deadline_ms: AtomicU64,
     committed_at: OnceLock<Now>,
+    /// The last cut of replication that began before its commit; 0 while that is being read.
+    cut: AtomicU64,
     pub(crate) us: AtomicU64,
-    is_given_up: AtomicBool,
     is_over: AtomicBool,
 }
 
@@ -83,7 +90,7 @@ impl Split {
     /// One without commands yet, whose keys will be in exactly these shards.
     pub(crate) fn new(
         origin: (ShardIndex, ConnectionId),
-        version: RespVersion,
+        form: ReplyForm,
         shards: &ShardMask,
         reply_bytes: &Arc<AtomicUsize>,
     ) -> Self {
@@ -94,7 +101,8 @@ impl Split {
         };
         Self {
             origin,
-            version,
+            form,
+            claim: None,
             is_write: false,
             args: KeyList::default(),
             commands: Vec::new(),
@@ -106,8 +114,9 @@ impl Split {
             last_part_ms: AtomicU64::new(0),
             first_deadline_ms: AtomicU64::new(u64::MAX),
             committed_at: OnceLock::new(),
+            cut: AtomicU64::new(u64::MAX),
             us: AtomicU64::new(0),
-            is_given_up: AtomicBool::new(false),
+
             is_over: AtomicBool::new(false),
         }
     }
@@ -176,10 +185,10 @@ impl Split {
             })
     }
 
-    /// Executes a part that has been prepared, unless that is done. It stops at a read that fails or is too long, and gives up.
+    /// Executes a part that has been prepared. It stops at a read that fails or is too long, and gives up.
     pub(crate) fn execute(&self, shard: &mut Shard, placement: &Placement<'_>, now: Now) {
         let (replies, ends) = &mut *lock(&self.parts[self.part_of(shard.index())].output);
-        for (spec, args, key) in self.commands_of(shard.index()).skip(ends.len()) {
+        for (spec, args, key) in self.commands_of(shard.index()) {
             let (argv, shards) = (
                 Argv {
                     args: &args,
@@ -193,7 +202,7 @@ impl Split {
                 &mut [],
                 shards,
                 now,
-                &mut replies.sink(self.version),
+                &mut replies.sink(self.form.version()),
             );
             ends.push(replies.bytes.len());
             if !self.is_write && (outcome != Outcome::Done || replies.bytes.len() > PART_BYTES_MAX)
@@ -205,6 +214,15 @@ impl Split {
         if !self.is_write {
             self.count_replies(replies);
         }
+    }
+
+    /// Only a client's own reply can have leases. Otherwise it gives up, and returns those of this part.
+    pub(crate) fn take_unwanted(&self, shard: ShardIndex) -> Option<Replies> {
+        let replies = &mut lock(&self.parts[self.part_of(shard)].output).0;
+        (!matches!(self.form, ReplyForm::Resp(_)) && replies.has_leases()).then(|| {
+            self.give_up();
+            std::mem::take(replies)
+        })
     }
 
     fn count_replies(&self, replies: &mut Replies) {
@@ -239,27 +257,25 @@ impl Split {
     }
 
     /// Commits if it still can. True if another round must follow.
-    pub(crate) fn end_round(&self, now: Now) -> bool {
-        self.committed_at.get_or_init(|| now);
+    pub(crate) fn end_round(&self, now: Now, present_cut: impl FnOnce() -> u64) -> bool {
+        if self.is_write && self.committed_at.set(now).is_ok() {
+            self.cut.store(0, SeqCst);
+            self.cut.store(present_cut(), SeqCst);
+        }
         let is_of_one_moment =
             self.last_part_ms.load(Relaxed) < self.first_deadline_ms.load(Relaxed);
-        let goes_on = self.decide(if is_of_one_moment {
-            Decision::Committed
-        } else {
-            Decision::Aborted
-        }) && self.is_write;
+        let decision = match (is_of_one_moment, self.is_write) {
+            (true, _) => Decision::Committed,
+            (false, true) => Decision::GivenUp,
+            (false, false) => Decision::Aborted,
+        };
+        let goes_on = self.decide(decision) && is_of_one_moment && self.is_write;
         self.is_over.store(!goes_on, Release);
         goes_on
     }
 
-    /// Aborts it for a reason that another attempt would meet again.
     pub(crate) fn give_up(&self) {
-        self.is_given_up.store(true, Relaxed);
-        self.abort();
-    }
-
-    pub(crate) fn is_given_up(&self) -> bool {
-        self.is_given_up.load(Relaxed)
+        self.decide(Decision::GivenUp);
     }
 
     fn decide(&self, decision: Decision) -> bool {
@@ -269,8 +285,12 @@ impl Split {
     }
 
     pub(crate) fn decision(&self) -> Decision {
-        [Decision::Open, Decision::Committed, Decision::Aborted]
-            [usize::from(self.decision.load(Acquire))]
+        [
+            Decision::Open,
+            Decision::Committed,
+            Decision::Aborted,
+            Decision::GivenUp,
+        ][usize::from(self.decision.load(Acquire))]
     }
 
     pub(crate) fn is_over(&self) -> bool {
@@ -316,11 +336,20 @@ impl IntentOwner for Split {
         self.decide(Decision::Aborted);
     }
 
+    fn is_before(&self, cut: u64) -> bool {
+        self.cut.load(SeqCst) < cut
+    }
+
     fn finish(&self, shard: &mut Shard, placement: &Placement<'_>) {
         if self.is_write
             && self.decision() == Decision::Committed
             && let Some(&now) = self.committed_at.get()
+            && lock(&self.parts[self.part_of(shard.index())].output)
+                .1
+                .is_empty()
         {
+            let budget = self.claim.as_ref().and_then(|_| shard.budget.clone());
+            let _reserve = budget.map(|budget| budget.claim(Writes::Draining, shard));
             shard.begin_command(now);
             // It can't start again as a long command.
             let pace = std::mem::replace(&mut shard.pace, Pace::AtOnce);

@@ -417,6 +417,13 @@ impl Budget {
         }
     }
 
+    /// A claim for writes whose shards are not held yet. It lasts longer than others, so it is only given while much is free.
+    pub fn claim_ahead(self: &Arc<Self>, bytes: usize) -> Option<Claim> {
+        let spare_bytes = FULL_BYTES.max((self.limit() / RESERVE_DIVISOR).cast_signed());
+        (self.available() > bytes.cast_signed() + spare_bytes)
+            .then(|| self.claim(Writes::Storing(bytes), &mut ()))?
+    }
+
     /// Whether the next writes may find no memory, since little is free in the node or in a share, and some items can't be evicted.
     #[inline]
     pub fn is_full(&self) -> bool {

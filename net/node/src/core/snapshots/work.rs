@@ -63,7 +63,8 @@ pub(super) fn take_all<'n>(dispatcher: &Dispatcher<'n>) -> Option<Tokens<'n>> {
     dispatcher
         .take_all(&all, Contender::Snapshot, &mut tokens)
         .ok()?;
-    tokens.for_each(|shard| shard.settle_intents(None, dispatcher.placement()));
+    all.iter()
+        .for_each(|shard| dispatcher.settle_intents(shard, &mut tokens));
     if all.iter().any(|shard| tokens.shard(shard).has_locks()) {
         dispatcher.contenders.park(Contender::Snapshot, &all, true);
         return None;

@@ -21,7 +21,7 @@ use crate::forward::forwards::{Reply, Target};
 use crate::forward::gather::SELECT;
 use crate::forward::gather::{Gather, Next, Piece};
 use crate::request::admit::permit_queued;
-use crate::request::{Client, Context, Job, Request, Stage};
+use crate::request::{Client, Context, Job, Request, RunningJob, Stage};
 use crate::wire::form::ReplyForm;
 use crate::wire::pending::Pending;
 use crate::wire::segment::Shared;
@@ -29,6 +29,8 @@ use crate::wire::translate::{LONG_REPLY_BYTES, append_reply};
 
 struct Gathering {
     gather: Gather,
+    /// This node's part, while that is split among its cores.
+    own: Option<RunningJob>,
     /// What follows the present gather, if keys are watched.
     sequel: Option<Sequel>,
     /// The database that its queue selects, perhaps at another node.
@@ -44,12 +46,13 @@ impl Job for Gathering {
     ) -> Attempt {
         let Self {
             gather,
+            own,
             sequel,
             selected,
         } = self;
         let is_watch = matches!(sequel, Some(Sequel::Versions(_)));
         let reply = loop {
-            let reply = client.complete(gather, form, context)?;
+            let reply = client.complete((gather, own), form, context)?;
             match sequel.take() {
                 None => break reply,
                 Some(one) => match one.follow(reply, &mut client.transaction, context) {
@@ -100,7 +103,7 @@ impl Job for Gathering {
 
     fn stage(&self) -> Stage {
         Stage::Gathering {
-            has_parts_in_flight: self.gather.has_parts_in_flight(),
+            has_parts_in_flight: self.gather.has_parts_in_flight() || self.own.is_some(),
         }
     }
 }
@@ -171,6 +174,7 @@ impl Client {
         self.begin(
             Box::new(Gathering {
                 gather,
+                own: None,
                 sequel,
                 selected,
             }),
@@ -268,12 +272,12 @@ impl Client {
     /// Takes the next steps of one gather, up to its merged reply.
     fn complete(
         &mut self,
-        gather: &mut Gather,
+        (gather, own): (&mut Gather, &mut Option<RunningJob>),
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt<Vec<u8>> {
         while !gather.is_complete() {
-            match self.run_next_parts(gather, form, context) {
+            match self.run_next_parts((gather, own), form, context) {
                 Ok(()) => {}
                 Err(Halt::Wait(Event::Cluster)) if gather.is_late(context.now()) => {
                     gather.give_up(&CommandError::TryAgain);
@@ -294,12 +298,15 @@ impl Client {
 
     fn run_next_parts(
         &mut self,
-        gather: &mut Gather,
+        (gather, own): (&mut Gather, &mut Option<RunningJob>),
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         if gather.has_parts_in_flight() {
             return Err(Event::Reply.into());
+        }
+        if own.is_some() {
+            return self.run_own_part((gather, own), form, context);
         }
         let (now, nodes) = (
             context.now(),
@@ -309,7 +316,6 @@ impl Client {
                 .ok_or(CommandError::ClusterDown)?,
         );
         let view = self.require_serving(gather.writes(), |_| ClusterRoute::Split, nodes)?;
-        let form = ReplyForm::Part(form.version());
         match gather.next(view, now) {
             Next::Nothing => Ok(()),
             Next::Later => {
@@ -340,22 +346,41 @@ impl Client {
                 }
                 Ok(())
             }
-            Next::Own => {
-                let (part, is_queue) = (
-                    context.dispatcher.next_part(),
-                    gather.id() == CommandId::EXEC,
-                );
-                let execute = |context: &mut Context<'_, '_>| {
-                    self.execute_own(gather.unsent(), is_queue, form, context)
-                };
-                let reply = context.aside(Target::Part(part), execute)?;
+            Next::Own => self.run_own_part((gather, own), form, context),
+        }
+    }
+
+    fn run_own_part(
+        &mut self,
+        (gather, own): (&mut Gather, &mut Option<RunningJob>),
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (part, form) = (
+            context.dispatcher.next_part(),
+            ReplyForm::Part(form.version()),
+        );
+        let reply = context.aside(Target::Part(part), |context| match own {
+            Some(split) => Ok(split.step(self, context)?),
+            None => self.execute_own(
+                gather.unsent(),
+                gather.id() == CommandId::EXEC,
+                form,
+                context,
+            ),
+        })?;
+        match (own.take(), self.take_job()) {
+            (None, split @ Some(_)) => *own = split,
+            // It was aborted, and its keys may be elsewhere by now.
+            (Some(_), Some(_)) => {}
+            (_, None) => {
                 gather.note_executed_here(part);
                 if !reply.is_empty() {
                     gather.fill(part, Reply::Bytes(reply.bytes));
                 }
-                Ok(())
             }
         }
+        Ok(())
     }
 
     /// Executes this node's part.

@@ -17,6 +17,7 @@ use crate::shards::split::{Decision, Split};
 use crate::wire::form::ReplyForm;
 use crate::wire::pending::Pending;
 use crate::wire::replies::Replies;
+use crate::wire::translate::append_reply;
 
 /// So few shards are held for little more than their own parts, which costs less than splitting.
 const UNSPLIT_SHARDS_MAX: usize = 2;
@@ -46,14 +47,22 @@ impl Client {
         context: &mut Context<'_, '_>,
     ) -> bool {
         let (spec, dispatcher) = (request.spec, &*context.dispatcher);
-        let is_simple = (matches!(spec.keys, Keys::Apart(..)) || spec.id == CommandId::EXEC)
-            && shards.iter().nth(1).is_some()
-            && self.origin == Origin::Resp
-            && self.is_movable(request, context)
+        let is_apart = matches!(spec.keys, Keys::Apart(..));
+        let is_simple = match self.origin {
+            // A link that closes takes its unanswered commands for not executed.
+            Origin::Node { .. } => is_apart && !spec.is_write(),
+            Origin::Returned => false,
+            _ => {
+                is_apart || spec.id == CommandId::EXEC && matches!(request.form, ReplyForm::Resp(_))
+            }
+        } && shards.iter().nth(1).is_some()
+            && !(self.state.tracking.is_on()
+                || self.state.is_no_touch
+                || self.mode().reads_replicas)
+            && request.chains.is_empty()
             && self.aborts_count < ABORTS_MAX
-            && !(self.mode().reads_replicas || Bug::ReservesNoShards.is_on())
             && self.state.write_id.is_none()
-            && dispatcher.disk.is_none();
+            && !Bug::ReservesNoShards.is_on();
         let are_idle = || {
             dispatcher.process().config.dispatch == Dispatch::Borrow
                 && (shards.iter().nth(UNSPLIT_SHARDS_MAX).is_none()
@@ -78,14 +87,11 @@ impl Client {
         context: &Context<'_, '_>,
     ) -> Option<Split> {
         let (spec, dispatcher, queue) = (request.spec, &*context.dispatcher, &self.transaction);
-        let ReplyForm::Resp(version) = request.form else {
-            return None;
-        };
         let is_write = spec.is_write() || queue.writes();
         (!is_write || dispatcher.can_split_writes()).then_some(())?;
         let mut split = Split::new(
             (dispatcher.own_shard(), context.id),
-            version,
+            request.form,
             shards,
             &dispatcher.split_reply_bytes,
         );
@@ -119,6 +125,11 @@ impl Client {
             chunks.remainder().is_empty().then_some(())?;
             chunks.try_for_each(|args| push(spec, args))?;
         }
+        let budget = &dispatcher.process().budget;
+        if is_write && budget.needs_claims() {
+            split.claim =
+                Some(budget.claim_ahead(budget.bytes_to_store(split.args().map(<[u8]>::len)))?);
+        }
         Some(split)
     }
 }
@@ -150,11 +161,10 @@ impl Job for Splitting {
             std::iter::once(name.as_bytes())
                 .chain(self.split.args().take_while(|_| spec.id != CommandId::EXEC)),
         );
-        if self.split.decision() == Decision::Aborted {
-            client.aborts_count += if self.split.is_given_up() {
-                ABORTS_MAX
-            } else {
-                1
+        if self.split.decision() != Decision::Committed {
+            client.aborts_count += match self.split.decision() {
+                Decision::GivenUp => ABORTS_MAX,
+                _ => 1,
             };
             client.begin(Retry::new(spec, Pending::of(&args), Event::Turn), form);
             return Ok(());
@@ -164,10 +174,13 @@ impl Job for Splitting {
                 .cleanups
                 .end_transaction(client.transaction.abandon());
         }
-        dispatcher.count(
-            spec.id,
-            self.reply(form, context.output.replies(), dispatcher),
-        );
+        let (out, mut whole) = (context.output.replies(), Replies::default());
+        if let ReplyForm::Resp(_) = form {
+            dispatcher.count(spec.id, self.reply(form, out, dispatcher));
+        } else {
+            dispatcher.count(spec.id, self.reply(form, &mut whole, dispatcher));
+            append_reply(&whole.bytes, form, out);
+        }
         dispatcher.record_time(
             spec.id,
             &args,

@@ -314,17 +314,19 @@ impl InboundNodeSession {
     ) -> Result<bool, Stop> {
         if let State::Running(job, event) = &mut command.state {
             let stepped = job.step(&mut self.client, context);
-            // A reply that was given up leaves a job that repeats its command. That must pass the checks below.
+            // One that gives up leaves a job that repeats its command. That must pass the checks below.
             if self.client.take_job().is_none() {
                 return Ok(stepped.map_err(|next| *event = next).is_ok());
             }
             command.state = State::Waiting;
         }
+        self.client.aborts_count += command.aborts_count;
         let connection = std::mem::replace(&mut context.contender, command.contender);
         let state =
             (command.args).with_argv(|argv| self.attempt(&command.head, argv.args, context));
         context.contender = connection;
         self.client.reads_at_once = false;
+        command.aborts_count = std::mem::take(&mut self.client.aborts_count);
         Ok(state?.map(|state| command.state = state).is_none())
     }
 
