@@ -58,7 +58,8 @@ struct Taken {
 #[derive(Default)]
 pub(crate) struct Locks {
     taken: Vec<Taken>,
-    at_work_until_ms: u64,
+    /// The ranges of the latest locks, and until when they count.
+    at_work: Box<(RangeSet, u64)>,
     /// The ranges that a hand-over waits for, and until when.
     hand_over: Option<(Box<RangeSet>, u64)>,
     /// The engine's time before the last owner has set it back.
@@ -76,9 +77,16 @@ impl Locks {
         self.taken.iter().any(|one| one.ranges.contains(range))
     }
 
-    /// Lets no long command begin before these ranges are handed over.
+    /// Lets no long command begin before these ranges are handed over, if such commands are at work on them.
     pub(crate) fn make_way_for(&mut self, ranges: &RangeSet, now: Now) {
-        if self.is_active() || now.time.0 < self.at_work_until_ms {
+        let ended = (now.time.0 < self.at_work.1).then_some(&self.at_work.0);
+        if self
+            .taken
+            .iter()
+            .map(|one| &one.ranges)
+            .chain(ended)
+            .any(|locked| locked.intersects(ranges))
+        {
             self.hand_over = Some((Box::new(ranges.clone()), now.time.0 + HAND_OVER_MS));
         }
     }
@@ -240,8 +248,11 @@ impl Shard {
         self.end_locked_command(owner);
         self.restore_time();
         let locks = &mut self.consumers.locks;
-        locks.taken.swap_remove(locks.index_of(owner));
-        locks.at_work_until_ms = now.time.0 + AT_WORK_MS;
+        let mut ranges = locks.taken.swap_remove(locks.index_of(owner)).ranges;
+        if now.time.0 < locks.at_work.1 {
+            ranges.insert_all(&locks.at_work.0);
+        }
+        *locks.at_work = (ranges, now.time.0 + AT_WORK_MS);
         self.note_locks();
     }
 

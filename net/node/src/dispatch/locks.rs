@@ -110,6 +110,8 @@ impl Dispatcher<'_> {
     ) -> Attempt {
         let takes_locks = |shard| tokens.shard(shard).takes_locks(self.now());
         if !(self.long_commands.have_room_for_fiber() && shards.iter().all(takes_locks)) {
+            // So that other nodes go on waiting.
+            self.report_held_back();
             self.contenders.park(contender, shards, false);
         } else if self.contenders.admit_long(contender, shards) {
             self.contenders.note_served(contender, shards);
