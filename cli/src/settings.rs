@@ -383,7 +383,7 @@ pub(crate) struct Settings {
     /// [default: 250]
     #[arg(long, value_name = "MS", env = "FULMAR_MAX_REPLICA_LAG_MS")]
     max_replica_lag_ms: Option<u32>,
-    /// Keep the cluster's format level from rising above N; with 2, nodes can still be downgraded to 0.2 [default: 3]
+    /// Keep the cluster's format level from rising above N; with 2, nodes can still be downgraded to 0.2 [default: 4]
     #[arg(long, value_name = "N", env = "FULMAR_FORMAT_LEVEL")]
     format_level: Option<u8>,
     /// File containing the secret shared by all nodes of the cluster
