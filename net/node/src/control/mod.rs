@@ -124,6 +124,8 @@ pub(crate) struct Control<'n> {
     core_watch: CoreWatch,
     /// When it began to leave the cluster.
     leaving_since: Option<Time>,
+    /// The coordinator has yet to hear of that.
+    is_leave_due: bool,
     /// When all its ranges had been handed over.
     left_at: Option<Time>,
     /// Some copies on this node are being filled.
@@ -174,6 +176,7 @@ impl<'n> Control<'n> {
             wake_all: false,
             core_watch: CoreWatch::default(),
             leaving_since: None,
+            is_leave_due: false,
             left_at: None,
             has_learners: false,
             woken_at: None,
@@ -273,6 +276,7 @@ impl<'n> Control<'n> {
         }
         self.follow_membership(now);
         self.follow_operators(now);
+        self.leave_if_due(now);
         self.follow_memory_limit(now);
         self.find_cluster(now);
         self.follow_coordinator(now, dispatcher);
@@ -352,10 +356,7 @@ impl<'n> Control<'n> {
             match request {
                 AdminRequest::Leave => {
                     self.leaving_since.get_or_insert(now);
-                    if self.process.snapshots.will_save() {
-                        self.coordinator.note_snapshots();
-                    }
-                    self.coordinator.handle_leave(now);
+                    self.is_leave_due = true;
                 }
                 AdminRequest::Adopt => {
                     let cluster = self.installed.as_ref().map(|one| one.cluster());
@@ -376,9 +377,25 @@ impl<'n> Control<'n> {
         }
     }
 
+    /// A step-down gets half of the time to end first, since its successors lack confirmed writes until then.
+    fn leave_if_due(&mut self, now: Time) {
+        let waited_ms = self.leaving_since.map_or(0, |since| now.ms_since(since));
+        let waits = self.step_downs.are_under_way()
+            && u128::from(waited_ms) < self.shared.config.drain_timeout.as_millis() / 2;
+        if !waits && std::mem::take(&mut self.is_leave_due) {
+            if self.process.snapshots.will_save() {
+                self.coordinator.note_snapshots();
+            }
+            self.coordinator.handle_leave(now);
+        }
+    }
+
     /// Stops a node that is leaving, once all is handed over or it has waited long enough.
     fn stop_if_left(&mut self, now: Time) {
-        let Some(since) = self.leaving_since.filter(|_| !self.process.is_stopping()) else {
+        let Some(since) = self
+            .leaving_since
+            .filter(|_| !self.process.is_stopping() && !self.is_leave_due)
+        else {
             return;
         };
         let has_left = self.has_left || self.shared.serving() == Serving::Outside;

@@ -12,8 +12,9 @@ use super::{CHECK_MS, Control};
 
 /// A merge that finds no room is repeated every second. If that lasts this long, the node is full.
 const REFUSING_MS: u64 = 3_000;
-/// If stepping down has not helped, all members lack memory.
-const STEP_DOWN_PAUSE_MS: u64 = 600_000;
+/// If stepping down has not helped, all members may lack memory. So this pause doubles each time, up to about ten minutes.
+const PAUSE_MS: u64 = 10_000;
+const DOUBLINGS_MAX: u32 = 6;
 /// Successors go on without the writes of a node that is silent for this long,
 const SILENT_MS: u64 = 3_000;
 /// or that has finished no merge for this long.
@@ -39,6 +40,13 @@ struct Refusals {
     first_at: Time,
     last_at: Time,
     may_step_down_at: Time,
+    doublings_count: u32,
+}
+
+impl StepDowns {
+    pub(super) fn are_under_way(&self) -> bool {
+        self.announced_at.is_some() || !self.heard_at.is_empty()
+    }
 }
 
 impl Control<'_> {
@@ -72,13 +80,15 @@ impl Control<'_> {
             })
         });
         if is_small
+            && self.leaving_since.is_none()
             && now.ms_since(refusals.first_at) >= REFUSING_MS
             && now >= refusals.may_step_down_at
         {
             tracing::warn!(
                 "this node has no room for the keys of a returning one, and leaves its ranges to the larger members"
             );
-            refusals.may_step_down_at = now.plus_ms(STEP_DOWN_PAUSE_MS);
+            refusals.may_step_down_at = now.plus_ms(PAUSE_MS << refusals.doublings_count);
+            refusals.doublings_count = DOUBLINGS_MAX.min(refusals.doublings_count + 1);
             self.coordinator.step_down(now);
             (self.step_downs.announced_at, self.merges.1) = (Some(Time(0)), now);
             self.shared.is_stepping_down.store(true, Ordering::Relaxed);
