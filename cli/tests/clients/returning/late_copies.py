@@ -90,7 +90,22 @@ def deleted_keys_stay_gone_after_too_many_writes_to_remember(context):
             write(other, [("DEL", *keys[:50]), *flood, ("DEL", *keys[50:100])])
             bring_back(cluster, late)
             equal([other.call("EXISTS", *keys[:100]), other.call("EXISTS", *keys[100:])], [0, restored_count], "deleted keys, and others")
-            require(kept_file(late), "the file is overwritten")
+            equal(kept_file(late) is None, restored_count > 0, "the file is overwritten")
+
+
+@check(timeout=100, **ONCE)
+def a_snapshot_has_the_deletions_of_all_gaps(context):
+    with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction") as cluster:
+        late, *others = by_role(cluster)
+        write(late, (("SET", number, 1) for number in range(3_000)))
+        go_on_without(cluster, late)
+        write(others[0], [("DEL", *range(1_000)), *(("SET", f"{number:0100}", 1) for number in range(10_000))])
+        cluster.operator("stop", node=others[0])
+        for node in others:
+            node.server.wait(30)
+        bring_back(cluster, *others)
+        bring_back(cluster, late)
+        equal([late.call("EXISTS", *range(1_000)), late.call("DBSIZE")], [0, 12_000], "deleted keys, and all")
 
 
 @check(timeout=100, **ONCE)

@@ -68,10 +68,10 @@ def leave_to_small_node(cluster):
 def a_small_node_steps_down_for_keys_that_it_cannot_hold(context):
     for layout in LAYOUTS:
         with filled_cluster(context, layout=layout, eviction="noeviction") as cluster:
-            write(cluster.nodes[0], [("RPUSH", "jobs", 1)])
+            write(cluster.nodes[0], [("RPUSH", "jobs", 1), ("HSET", "counts", "f", 1), ("HSET", "emptied", "f", 1)])
             small, large = leave_to_small_node(cluster)
             missing = (("DEL", f"missing:{number}") for number in range(3_000))
-            write(small, [("DEL", "jobs", *range(1_000)), *missing, ("SET", "new", 1)])
+            write(small, [("DEL", "jobs", *range(1_000)), *missing, ("HSET", "counts", "f", 2), ("HSET", "emptied", "f", 2), ("HDEL", "emptied", "f")])
             for node in large:
                 node.start()
 
@@ -82,8 +82,8 @@ def a_small_node_steps_down_for_keys_that_it_cannot_hold(context):
 
             wait_until(has_all_keys, 60, f"the keys are merged in {layout}", 0.002)
             cluster.wait_ready(60)
-            equal(small.call("EXISTS", "jobs", *range(1_000)), 0, "deleted keys")
-            equal((small.call("GET", "new"), small.call("DBSIZE")), (b"1", KEYS_COUNT - 1_000 + 1), f"the keys in {layout}")
+            equal(small.call("EXISTS", "jobs", "emptied", *range(1_000)), 0, "deleted keys")
+            equal((small.call("HGET", "counts", "f"), small.call("DBSIZE")), (b"2", KEYS_COUNT - 1_000 + 1), f"the keys in {layout}")
 
 
 @check(timeout=120, **ONCE)
@@ -92,7 +92,7 @@ def a_stop_does_not_wait_for_merges_that_nobody_takes(context):
         small, large = leave_to_small_node(cluster)
         for node in large:
             node.start()
-        wait_until(lambda: small.log_lines("leaves its ranges to the larger"), 60, "it steps down")
+        wait_until(lambda: "primaries to take the keys" in str(large[0].status()), 20, "it merges", 0.1)
         for node in cluster.nodes:
             node.signal(signal.SIGTERM)
         for node in cluster.nodes:

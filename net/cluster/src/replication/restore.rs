@@ -10,7 +10,7 @@
 use super::codec::{decode_history, decode_value, encode_history, encode_value};
 use super::copy::{Completeness, RangeCopy};
 use super::limits::{PART_BYTES_MAX, SAVED_CHANGED_KEYS_BYTES_MAX};
-use super::merge::GapCursor;
+use super::merge::{Forgotten, GapCursor};
 use super::{History, Replication};
 use crate::message::Field;
 use crate::{Range, RangeSet, Seq, Topology};
@@ -73,11 +73,26 @@ impl Replication {
             Vec::new(),
             self.copies.iter().filter(|copy| !copy.gaps.is_empty()),
         );
+        // The deletions of all ranges go before the writes of any.
+        let mut deletions_room = SAVED_CHANGED_KEYS_BYTES_MAX;
+        let deletions = self
+            .copies
+            .iter()
+            .map(|copy| copy.gaps.key_bytes(Forgotten::Writes));
+        let mut writes_room = deletions_room.saturating_sub(deletions.sum());
+        let take =
+            |room: &mut usize, bytes| room.checked_sub(bytes).map(|left| *room = left).is_some();
         for copy in all {
-            let reduced = copy
-                .gaps
-                .reduced(SAVED_CHANGED_KEYS_BYTES_MAX.saturating_sub(parts.len()));
-            let (gaps, mut cursor) = (reduced.as_ref().unwrap_or(&copy.gaps), GapCursor::default());
+            let [all_bytes, deletions_bytes] =
+                [Forgotten::Nothing, Forgotten::Writes].map(|without| copy.gaps.key_bytes(without));
+            let gaps = if !take(&mut deletions_room, deletions_bytes) {
+                &copy.gaps.without(Forgotten::Deletions)
+            } else if !take(&mut writes_room, all_bytes - deletions_bytes) {
+                &copy.gaps.without(Forgotten::Writes)
+            } else {
+                &copy.gaps
+            };
+            let mut cursor = GapCursor::default();
             while let Some(part) = gaps.read(&mut cursor) {
                 copy.range.write(&mut parts);
                 encode_value(&part, &mut parts);

@@ -85,6 +85,7 @@ impl RangeCopy {
         primary_term: PrimaryTerm,
         log_head: LogOffset,
     ) {
+        self.gaps.expect_history(None);
         let start = self.seq.max(self.head);
         let (history, seq) = self.certain();
         if self.is_complete() {

@@ -41,12 +41,12 @@ impl RangeCopy {
                     self.state = state;
                     let is_shared =
                         |fork: &&Fork| self.history.end_of(fork.primary_term, self.seq).is_some();
-                    self.gaps.truncate(
+                    self.gaps.expect_history(Some(
                         forks
                             .iter()
                             .rfind(is_shared)
                             .map_or(self.term, Fork::first_term),
-                    );
+                    ));
                 }
                 None => return false,
             },
@@ -175,6 +175,7 @@ impl RangeCopy {
     /// Everything that its primary started with has arrived.
     fn adopt(&mut self, offered: History) {
         (self.history, self.rewound_to) = (offered, None);
+        self.gaps.adopt_history();
         self.state = State::Following { has_answer: true };
         self.note_progress();
     }
@@ -230,6 +231,7 @@ impl RangeCopy {
 
     /// The session is over: forgets what was agreed on in it.
     pub(in crate::replication) fn end_session(&mut self) {
+        self.gaps.expect_history(None);
         match &mut self.state {
             State::Emptying { .. } => {}
             State::Empty { has_answer } => (*has_answer, self.gaps) = (false, Gaps::default()),

@@ -211,3 +211,20 @@ fn a_copy_that_has_reached_a_start_is_in_that_primary_term() {
     copy.handle_reached(Seq(9));
     assert_eq!(position(&copy), Some((Epoch(5), Seq(9))));
 }
+
+#[test]
+fn a_gap_lasts_until_the_copy_has_another_history() {
+    for is_followed in [false, true] {
+        let mut copy = replica(3);
+        copy.gaps.open(copy.point(), true, Epoch(5));
+        copy.become_primary(primary_term(5, 2), LogOffset(0));
+        (copy.term, copy.assignment) = (Epoch(7), replica_of(1));
+        assert!(copy.handle_offer(Seq(20), &[fork(3, 1, 0), fork(7, 1, 20)]));
+        if is_followed {
+            copy.handle_follow();
+            copy.handle_reached(Seq(20));
+        }
+        copy.stop_following();
+        assert_eq!(copy.gaps.is_empty(), is_followed);
+    }
+}

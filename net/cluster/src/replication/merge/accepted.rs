@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use super::MergeStore;
-use super::changed_keys::{KeyChange, Reach, Scope};
+use super::changed_keys::{Forgotten, KeyChange, Reach, Scope};
 use super::dropping::is_cached;
 use super::gaps::{Gap, GapHead, Gaps, Point};
 use super::item_reader::LANE;
@@ -39,8 +39,10 @@ pub(super) enum Knowledge {
     Changed,
     /// or did not,
     Unchanged,
-    /// or it has forgotten that.
+    /// or it has forgotten that,
     Unknown,
+    /// and also its deletions.
+    PerhapsDeleted,
 }
 
 impl Accepted {
@@ -78,6 +80,8 @@ impl Accepted {
                 || set.wide().any(includes)
         }) {
             Knowledge::Changed
+        } else if self.copy.is_live && sets().any(|set| set.may_have_deletion(database, key.text)) {
+            Knowledge::PerhapsDeleted
         } else if sets().any(|set| set.is_overflowed()) {
             Knowledge::Unknown
         } else {
@@ -99,8 +103,10 @@ impl Accepted {
         bytes_max: usize,
     ) -> Result<(), ReplicationError> {
         self.gaps.apply(part)?;
-        if let Some(reduced) = self.gaps.reduced(bytes_max) {
-            self.gaps = reduced;
+        for what in [Forgotten::Writes, Forgotten::Deletions] {
+            if self.gaps.heap_bytes() > bytes_max {
+                self.gaps = self.gaps.without(what);
+            }
         }
         Ok(())
     }

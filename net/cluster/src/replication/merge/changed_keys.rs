@@ -35,12 +35,6 @@ pub enum Scope {
     UnknownDeletions,
 }
 
-impl Scope {
-    const fn is_wide(self) -> bool {
-        !matches!(self, Self::Key | Self::Deletion)
-    }
-}
-
 /// What a set no longer knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Forgotten {
@@ -157,6 +151,8 @@ pub(in crate::replication) struct ChangedKeys {
     index: HashTable<u32>,
     /// Where those begin that are about more than one key.
     wide: Vec<u32>,
+    /// The length of the records of written keys, and of deleted ones.
+    key_bytes: [usize; 2],
     hasher: RandomState,
     forgotten: Forgotten,
 }
@@ -176,7 +172,11 @@ impl ChangedKeys {
     }
 
     pub(super) fn has_single_keys(&self) -> bool {
-        self.index.len() > self.wide.len()
+        self.key_bytes(Forgotten::Nothing) > 0
+    }
+
+    pub(super) fn key_bytes(&self, without: Forgotten) -> usize {
+        self.key_bytes[without as usize..].iter().sum()
     }
 
     /// Whether it has the deletion of this key, or has forgotten deletions.
@@ -228,8 +228,11 @@ impl ChangedKeys {
         change.encode(&mut self.records);
         let hash_at = |&offset: &u32| self.hasher.hash_one(change_at(&self.records, offset));
         self.index.insert_unique(hash_at(&offset), offset, hash_at);
-        if change.scope.is_wide() {
-            self.wide.push(offset);
+        let bytes = self.records.len() - offset as usize;
+        match change.scope {
+            Scope::Key => self.key_bytes[0] += bytes,
+            Scope::Deletion => self.key_bytes[1] += bytes,
+            _ => self.wide.push(offset),
         }
     }
 
@@ -245,12 +248,15 @@ impl ChangedKeys {
             forgotten: self.forgotten.max(what),
             ..Self::default()
         };
-        for change in self.iter() {
-            match change.scope {
-                Scope::Unknown | Scope::UnknownDeletions => {}
-                Scope::Key | Scope::Deletion => rest.insert(change),
-                _ => rest.append(change),
-            }
+        let is_mark =
+            |one: &KeyChange<'_>| matches!(one.scope, Scope::Unknown | Scope::UnknownDeletions);
+        self.wide()
+            .filter(|one| !is_mark(one))
+            .for_each(|change| rest.append(change));
+        if self.key_bytes(what) > 0 {
+            self.iter()
+                .filter(|one| !is_mark(one))
+                .for_each(|change| rest.insert(change));
         }
         for (scope, from) in [
             (Scope::Unknown, Forgotten::Writes),

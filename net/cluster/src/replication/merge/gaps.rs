@@ -47,6 +47,8 @@ pub(in crate::replication) struct Gaps {
     all: Vec<Gap>,
     /// Counts the changes after which followers need all parts again.
     revision: u32,
+    /// Set while the copy is about to take on another history: the last term that both have, and the new primary's parts so far.
+    offered: Option<Box<(Term, Vec<Vec<u8>>)>>,
 }
 
 /// Which parts were read.
@@ -84,6 +86,20 @@ impl Gaps {
     pub(in crate::replication) fn truncate(&mut self, last: Term) {
         self.all.retain(|gap| gap.until <= last);
         self.revision += 1;
+    }
+
+    /// Those behind `last_shared` go once the copy has a new primary's history. If it never gets that far, it still has these gaps.
+    pub(in crate::replication) fn expect_history(&mut self, last_shared: Option<Term>) {
+        self.offered = last_shared
+            .filter(|&last| self.ends_after(last))
+            .map(|last| Box::new((last, Vec::new())));
+    }
+
+    pub(in crate::replication) fn adopt_history(&mut self) {
+        if let Some((last_shared, parts)) = self.offered.take().map(|offered| *offered) {
+            self.truncate(last_shared);
+            parts.iter().for_each(|part| _ = self.apply(part));
+        }
     }
 
     pub(super) fn set_head(&mut self, until: Term, head: GapHead) {
@@ -208,6 +224,10 @@ impl Gaps {
 
     /// Takes a part. Returns by how much its memory has grown.
     pub(super) fn apply(&mut self, mut part: &[u8]) -> Result<usize, MessageError> {
+        if let Some(offered) = &mut self.offered {
+            offered.1.push(part.to_vec());
+            return Ok(part.len());
+        }
         let (until, head): (Term, Option<GapHead>) = Field::read(&mut part)?;
         let gap = self.entry(until);
         let before = gap.changed.heap_bytes();
@@ -216,24 +236,32 @@ impl Gaps {
         Ok(gap.changed.heap_bytes().saturating_sub(before))
     }
 
-    /// The same gaps with fewer keys, if they take more than `bytes_max`.
-    pub(in crate::replication) fn reduced(&self, bytes_max: usize) -> Option<Self> {
-        let without = |gaps: &Self, what| {
-            let rest = |gap: &Gap| Gap {
-                changed: gap.changed.without(if gap.changed.has_single_keys() {
-                    what
-                } else {
-                    Forgotten::Nothing
-                }),
-                ..*gap
+    /// The same gaps with fewer keys.
+    pub(in crate::replication) fn without(&self, what: Forgotten) -> Self {
+        let rest = |gap: &Gap| {
+            let loses_keys = |level| gap.changed.key_bytes(level) > gap.changed.key_bytes(what);
+            let least = match (
+                loses_keys(Forgotten::Writes),
+                loses_keys(Forgotten::Nothing),
+            ) {
+                (true, _) => Forgotten::Deletions,
+                (false, true) => Forgotten::Writes,
+                (false, false) => Forgotten::Nothing,
             };
-            (gaps.heap_bytes() > bytes_max).then(|| Self {
-                all: gaps.iter().map(rest).collect(),
-                revision: 0,
-            })
+            Gap {
+                changed: gap.changed.without(least),
+                ..*gap
+            }
         };
-        let deletions = without(self, Forgotten::Writes)?;
-        Some(without(&deletions, Forgotten::Deletions).unwrap_or(deletions))
+        Self {
+            all: self.iter().map(rest).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The length of the records of single keys that would be left.
+    pub(in crate::replication) fn key_bytes(&self, without: Forgotten) -> usize {
+        self.iter().map(|gap| gap.changed.key_bytes(without)).sum()
     }
 
     pub(in crate::replication) fn heap_bytes(&self) -> usize {

@@ -40,6 +40,13 @@ fn is_replaceable(range: Range, name: &[u8], store: &dyn MergeStore) -> bool {
             .is_some_and(|head| head.elements_count == 0)
 }
 
+/// Whether the primary's value may have elements that a late copy never had.
+fn loses_elements(accepted: &Accepted, name: &[u8], store: &dyn MergeStore) -> bool {
+    store.head(accepted.range, name).is_some()
+        && !is_replaceable(accepted.range, name, store)
+        && !matches!(accepted.knowledge_of(name, store), Knowledge::Full)
+}
+
 impl Replication {
     fn gaps_since(&self, range: Range, point: Point) -> &[Gap] {
         self.copies
@@ -119,17 +126,23 @@ impl Replication {
             return 0;
         };
         let (mut names, next) = store.names_from(range, cursor);
+        let mut unmerged_count = 0;
         names.retain(|name| {
             let (database, key) = store.resolve(range, name);
             let change = KeyChange::new(Scope::Key, database, key);
             !sent.contains(&sent.hasher().hash_one((database, key)))
+                && !gaps.iter().any(|gap| gap.changed.contains(change))
                 && match accepted.knowledge_of(name, store) {
                     Knowledge::Full => true,
-                    Knowledge::Changed => is_replaceable(range, name, store),
+                    Knowledge::Changed if is_replaceable(range, name, store) => true,
+                    Knowledge::Changed | Knowledge::PerhapsDeleted => {
+                        unmerged_count += u64::from(accepted.copy.is_live);
+                        accepted.copy.is_live
+                    }
                     Knowledge::Unknown | Knowledge::Unchanged => false,
                 }
-                && !gaps.iter().any(|gap| gap.changed.contains(change))
         });
+        self.counts.unmerged_keys += unmerged_count;
         for name in names {
             self.pin_if_sending(&name, store);
             store.delete(range, &name);
@@ -193,7 +206,7 @@ impl Replication {
             } => {
                 let name = self.admit(accepted, key, ttl_ms, store)?;
                 require_fit(value.iter().map(|part| part.len()).sum(), store)?;
-                self.pin_if_sending(&name, store);
+                self.prepare_to_replace(accepted, &name, store);
                 let is_lost = !store.set(range, &name, value, ttl_ms, stamp, attributes)
                     && !store.may_evict(range, &name, ttl_ms);
                 (name, is_lost)
@@ -220,7 +233,11 @@ impl Replication {
             } => {
                 // A client may have written the key while the parts came.
                 let key = accepted.staged_key.take().ok_or(Refusal::Outdated)?;
-                self.pin_if_sending(&self.admit(accepted, &key, head.ttl_ms, store)?, store);
+                self.prepare_to_replace(
+                    accepted,
+                    &self.admit(accepted, &key, head.ttl_ms, store)?,
+                    store,
+                );
                 let head = Some(ItemHead { stamp, ..head });
                 accepted
                     .stages
@@ -239,6 +256,12 @@ impl Replication {
         } else {
             Ok(())
         }
+    }
+
+    /// If that loses something, this node keeps its own snapshot's file.
+    fn prepare_to_replace(&mut self, accepted: &Accepted, name: &[u8], store: &mut dyn MergeStore) {
+        self.counts.unmerged_keys += u64::from(loses_elements(accepted, name, store));
+        self.pin_if_sending(name, store);
     }
 
     /// The name under which an item may be stored.
@@ -273,7 +296,11 @@ impl Replication {
         let is_flushed = wide().any(|one| one.scope != Scope::Swap);
         let is_written = wide().next().is_some() || sets().any(|set| set.contains(change));
 
+        // Whoever deletes a queue may have meant only the jobs that were there.
+        let is_deleted = is_value == 1
+            && sets().any(|set| set.contains(KeyChange::new(Scope::Deletion, database, key)));
         if is_flushed
+            || is_deleted
             || is_cached
                 && (is_written || sets().any(|set| set.contains(change.of_cached_values())))
         {
@@ -300,7 +327,7 @@ impl Replication {
         } else {
             match accepted.knowledge_of(&name, store) {
                 Knowledge::Unchanged => Err(Refusal::Outdated),
-                Knowledge::Changed | Knowledge::Unknown if !is_replaceable(range, &name, store) => {
+                _ if !accepted.copy.is_live && loses_elements(accepted, &name, store) => {
                     Err(Refusal::Unmerged)
                 }
                 _ => Ok(name.into()),

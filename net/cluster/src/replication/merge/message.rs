@@ -46,6 +46,8 @@ pub(super) enum Request {
 pub(super) struct LateCopy {
     pub(super) point: Point,
     pub(super) is_complete: bool,
+    /// It is neither from a snapshot nor from a branch. No file would keep its writes, and they win against older queues too.
+    pub(super) is_live: bool,
     /// For how long it has been too old for evictable keys.
     pub(super) overdue_ms: u64,
 }
@@ -79,7 +81,7 @@ impl From<Step> for Reply {
 
 structs! {
     Message { range, subject, term, body }
-    LateCopy { point, is_complete, overdue_ms }
+    LateCopy { point, is_complete, is_live, overdue_ms }
     Reply { step, unmerged_count }
 }
 
@@ -156,6 +158,7 @@ mod tests {
             seq: Seq(4),
         };
         let copy = LateCopy {
+            is_live: true,
             point,
             is_complete: true,
 
