@@ -21,6 +21,16 @@ pub enum Outcome {
     TakesLong,
 }
 
+impl Outcome {
+    /// That of a command with this reply in RESP.
+    pub fn of(reply: &[u8]) -> Self {
+        match reply {
+            [b'-', ..] => Self::Failed,
+            _ => Self::Done,
+        }
+    }
+}
+
 /// How a command deals with much work. The unit of work is about that of adding one element to a large collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {

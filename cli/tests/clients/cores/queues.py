@@ -191,7 +191,7 @@ def a_core_sleeps_while_its_batches_wait(context):
         def turns():
             links[1].ok("DEBUG", "SLEEP", 1)
             with urllib.request.urlopen(f"http://127.0.0.1:{server.http_port}/-/metrics") as page:
-                return [float(line.split()[-1]) for line in page if b"turns_total{" in line]
+                return [float(line.split()[-1]) for line in sorted(page) if b"turns_total{" in line]
 
         before = turns()
         counts = [new - old for old, new in zip(before, turns(), strict=True)]

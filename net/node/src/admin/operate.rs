@@ -58,6 +58,7 @@ impl NodeHandle<'_, '_> {
         let mut unsaved = Unsaved::default();
         self.change_shards(|shard| {
             shard.set_frozen(true, now);
+            unsaved.writes += shard.abort_writers(None).len() as u64;
             (shard.replication().iter()).for_each(|one| one.count_unsaved(None, &mut unsaved));
         });
         Ok(unsaved.writes)

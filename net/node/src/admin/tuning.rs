@@ -119,12 +119,7 @@ impl NodeHandle<'_, '_> {
                 ConfigChange::Eviction(eviction) => {
                     if let Some(tokens) = &mut self.tokens {
                         for shard in (0..process.config.shards).map(ShardIndex) {
-                            if tokens.try_take(shard) {
-                                process.settle_intents(
-                                    (shard, None),
-                                    tokens,
-                                    self.dispatcher.now(),
-                                );
+                            if tokens.try_take(shard) && !tokens.shard(shard).has_write_intents() {
                                 tokens.shard(shard).set_eviction(eviction);
                             }
                         }

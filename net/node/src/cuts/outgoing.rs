@@ -173,6 +173,9 @@ impl OutgoingCuts {
                 if stream.fill(node, (replication, store), bytes_max, now.cluster_time()) {
                     self.want();
                 }
+                if stream.batches_count > 0 || !stream.is_exact {
+                    part.activate();
+                }
             }
         });
         let bytes = state.streams.values().map(|one| one.frames.len()).sum();

@@ -67,7 +67,7 @@ use self::publisher::Publisher;
 pub(crate) use self::replicas::HeldReply;
 use self::shard_work::ShardWorker;
 use self::stats::SLOW_REPLY_BYTES;
-use self::upkeep::{AppliedSettings, shard_bytes};
+use self::upkeep::shard_bytes;
 pub(crate) use self::wakeups::Wakeups;
 use crate::client::state::ClientState;
 use crate::cluster::map::endpoint::Endpoint;
@@ -178,7 +178,9 @@ pub(crate) struct Dispatcher<'n> {
     nodes: Option<Box<RemoteNodes<'n>>>,
     /// There is one if the node has flash.
     pub(crate) disk: Option<Box<DiskQueue<'n>>>,
-    applied: AppliedSettings,
+    /// These settings, as this core has last applied them.
+    hot_copy_ms: u16,
+    hot_key_rps: u32,
     pub(crate) compression: compression::CompressionPacer,
     /// Only this core serves clients, so no other needs its shard.
     is_only_one: bool,
@@ -241,7 +243,8 @@ impl<'n> Dispatcher<'n> {
                 .flash
                 .as_ref()
                 .map(|file| Box::new(DiskQueue::new(file, &process.budget, &*process.host))),
-            applied: AppliedSettings::new(config),
+            hot_copy_ms: config.hot_copy_ms,
+            hot_key_rps: config.hot_key_rps,
             is_only_one: false,
             handshakes_left: 0,
             has_unsent_writes: false,

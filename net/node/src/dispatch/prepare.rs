@@ -23,9 +23,6 @@ use super::receipts::DueReceipt;
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::shards::token::Tokens;
 
-/// Its key only stands for a range.
-const DELSTEP: CommandId = CommandId::named("cluster|delstep");
-
 pub(super) type Command<'a> = (&'static CommandSpec, &'a [&'a [u8]]);
 
 /// Shows that a request has passed all checks. Whatever calls handlers asks for it.
@@ -137,10 +134,7 @@ impl<'n> Dispatcher<'n> {
         (index, key): (ShardIndex, &Key<'_>),
         tokens: &mut Tokens<'n>,
     ) -> Attempt {
-        match (
-            tokens.shard(index).may_delay(),
-            spec.has_one_key && spec.id != DELSTEP,
-        ) {
+        match (tokens.shard(index).may_delay(), spec.has_one_key) {
             (false, _) => {}
             (true, true) => self.await_key((index, key), false, tokens)?,
             (true, false) => {
@@ -162,7 +156,8 @@ impl<'n> Dispatcher<'n> {
     fn may_use_any(&self, (spec, args): Command<'_>) -> bool {
         match spec.scope {
             Scope::Connection => false,
-            Scope::Keys => spec.has_other_keys(args) || spec.id == DELSTEP,
+            // The key of DELSTEP only stands for a range.
+            Scope::Keys => spec.has_other_keys(args) || spec.id == CommandId::CLUSTER_DELSTEP,
             Scope::AllShards => true,
             Scope::Script => !self.scripts.uses_only_declared_keys(spec, args),
         }

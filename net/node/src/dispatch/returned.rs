@@ -194,7 +194,10 @@ impl<'n> Dispatcher<'n> {
                 );
                 return false;
             }
-            Attempt::Paused | Attempt::WaitsForKey | Attempt::WaitsForDisk => return false,
+            Attempt::Paused | Attempt::WaitsForKey | Attempt::WaitsForDisk => {
+                self.contenders.renew(&mut command.contender);
+                return false;
+            }
         }
         true
     }

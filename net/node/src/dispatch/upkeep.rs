@@ -4,25 +4,9 @@ use fulmar_cluster::ShardIndex;
 use fulmar_engine::{Eviction, Time};
 
 use super::Dispatcher;
-use crate::config::Config;
 use crate::locks::lock;
 use crate::process::Process;
 use crate::shards::token::Tokens;
-
-/// The node's settings as this core has last applied them.
-pub(super) struct AppliedSettings {
-    hot_copy_ms: u16,
-    hot_key_rps: u32,
-}
-
-impl AppliedSettings {
-    pub(super) fn new(config: &Config) -> Self {
-        Self {
-            hot_copy_ms: config.hot_copy_ms,
-            hot_key_rps: config.hot_key_rps,
-        }
-    }
-}
 
 impl<'n> Dispatcher<'n> {
     /// To be called once a tick.
@@ -41,8 +25,8 @@ impl<'n> Dispatcher<'n> {
             }
         }
         let copy_ms = self.process.tuning.hot_copy_ms();
-        if copy_ms != self.applied.hot_copy_ms {
-            self.applied.hot_copy_ms = copy_ms;
+        if copy_ms != self.hot_copy_ms {
+            self.hot_copy_ms = copy_ms;
             if let Some(nodes) = &mut self.nodes {
                 nodes.keep_hot_copies(copy_ms, shard_bytes(self.process), self.process.hasher);
             }
@@ -54,55 +38,49 @@ impl<'n> Dispatcher<'n> {
     pub(super) fn tick_shard(&mut self) {
         let mut tokens = self.tokens();
         self.is_tick_due = !self.take_for_chore(self.own, &mut tokens);
-        if !self.is_tick_due {
-            // Before their keys expire, or the shard gets settings that they have not counted on.
-            if tokens.shard(self.own).take_due_intents(self.now().time)
-                || !self.can_split_writes()
-                || self.process.budget.needs_claims()
-            {
-                self.settle_intents(self.own, &mut tokens);
-            }
-            let key_rps = self.process.tuning.hot_key_rps();
-            if key_rps != self.applied.hot_key_rps {
-                self.applied.hot_key_rps = key_rps;
-                tokens.shard(self.own).detect_hot_keys(key_rps);
-            }
-            self.process.key_events.listen(tokens.shard(self.own));
-            self.process.tracking.tick(tokens.shard(self.own));
-            // Loading may evict by another policy.
-            if !self.process.snapshots.is_loading() {
-                let eviction = self.process.tuning.eviction();
-                tokens.shard(self.own).set_eviction(eviction);
-                *lock(&self.handle.comparison) = tokens
-                    .shard(self.own)
-                    .compare_policies(shard_bytes(self.process), self.now());
-                if eviction == Eviction::Auto {
-                    tokens
-                        .shard(self.own)
-                        .choose_eviction(&self.process.last_clear_comparison());
-                }
-            }
-            if let Some(replication) = tokens.shard(self.own).replication() {
-                self.counters()
-                    .lacks_room
-                    .set(replication.lacks_room().into());
-                self.counters()
-                    .refused_merges
-                    .set(replication.counts().refused_merges);
-                let is_frozen = self.process.is_frozen(self.now());
-                tokens.shard(self.own).set_frozen(is_frozen, self.now());
-            }
-            tokens.shard(self.own).tick(self.now());
-            if tokens.shard(self.own).cache().may_have_large_tree() {
-                self.process.note_large_collections();
-            }
-            if let Some(findings) =
-                (tokens.shard(self.own)).continue_survey(shard_bytes(self.process), self.now())
-            {
-                *lock(&self.handle.findings) = findings;
-            }
-            self.publish(self.own, &mut tokens);
+        if self.is_tick_due {
+            return;
         }
+        // Before their keys expire, or the shard gets settings that they have not counted on.
+        if tokens.shard(self.own).take_due_intents(self.now().time)
+            || !self.can_split_writes()
+            || self.process.budget.needs_claims()
+        {
+            self.settle_intents(self.own, &mut tokens);
+        }
+        let (shard, counters, now) = (tokens.shard(self.own), self.counters(), self.now());
+        let key_rps = self.process.tuning.hot_key_rps();
+        if key_rps != self.hot_key_rps {
+            self.hot_key_rps = key_rps;
+            shard.detect_hot_keys(key_rps);
+        }
+        self.process.key_events.listen(shard);
+        self.process.tracking.tick(shard);
+        // Loading may evict by another policy.
+        if !self.process.snapshots.is_loading() {
+            let eviction = self.process.tuning.eviction();
+            shard.set_eviction(eviction);
+            *lock(&self.handle.comparison) = shard.compare_policies(shard_bytes(self.process), now);
+            if eviction == Eviction::Auto {
+                shard.choose_eviction(&self.process.last_clear_comparison());
+            }
+        }
+        if let Some(replication) = shard.replication() {
+            counters.lacks_room.set(replication.lacks_room().into());
+            counters
+                .refused_merges
+                .set(replication.counts().refused_merges);
+            let is_frozen = self.process.is_frozen(now);
+            shard.set_frozen(is_frozen, now);
+        }
+        shard.tick(now);
+        if shard.cache().may_have_large_tree() {
+            self.process.note_large_collections();
+        }
+        if let Some(findings) = shard.continue_survey(shard_bytes(self.process), now) {
+            *lock(&self.handle.findings) = findings;
+        }
+        self.publish(self.own, &mut tokens);
     }
 
     /// Updates the memory that is used for other nodes.

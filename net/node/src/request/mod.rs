@@ -72,11 +72,16 @@ impl<'a, 'c> Request<'a, 'c> {
     }
 
     pub(crate) fn exec(chains: &'c mut Vec<Option<StagedChain>>, form: ReplyForm) -> Self {
-        let argv = Argv {
-            args: &[b"EXEC"],
-            staged: &[],
-        };
-        Self::new(CommandId::EXEC.spec(), argv, chains, form)
+        Self::of(CommandId::EXEC.spec(), &[b"EXEC"], chains, form)
+    }
+
+    fn of(
+        spec: &'static CommandSpec,
+        args: &'a [&'a [u8]],
+        chains: &'c mut Vec<Option<StagedChain>>,
+        form: ReplyForm,
+    ) -> Self {
+        Self::new(spec, Argv { args, staged: &[] }, chains, form)
     }
 
     pub(crate) fn new(

@@ -78,7 +78,7 @@ impl Context<'_, '_> {
 
     /// Takes the last reply, which begins at `start`, out of the output until the replicas have its writes.
     #[cold]
-    fn hold_reply(&mut self, start: usize, form: ReplyForm, writes: LargeWrites) {
+    pub(super) fn hold_reply(&mut self, start: usize, form: ReplyForm, writes: LargeWrites) {
         debug_assert!(
             start <= self.output.writer().len(),
             "nothing was sent since its command began"

@@ -164,6 +164,16 @@ impl<'n> Contenders<'n> {
         self.latches.draw_ticket()
     }
 
+    /// To be called after an attempt in vain. One that has had its turn and now waits for something else goes to the back.
+    /// Otherwise its attempts could keep the shard from the very chore that it waits for.
+    pub(crate) fn renew(&self, contender: &mut Contender) {
+        if !self.is_waiting(*contender)
+            && let Contender::Deferred(_, ticket) | Contender::Returned(ticket) = contender
+        {
+            *ticket = self.draw_ticket();
+        }
+    }
+
     /// Whether it will be called, so that its core need not try again before.
     pub(crate) fn is_waiting(&self, contender: Contender) -> bool {
         self.places

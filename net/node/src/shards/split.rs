@@ -22,6 +22,7 @@ use fulmar_shard::{
 };
 use smallvec::SmallVec;
 
+use super::message::LargeWrites;
 use crate::host::ConnectionId;
 use crate::locks::lock;
 use crate::wire::form::ReplyForm;
@@ -67,6 +68,7 @@ pub(crate) struct Split {
     committed_at: OnceLock<Now>,
     /// The last cut of replication that began before its commit; 0 while that is being read.
     cut: AtomicU64,
+    pub(crate) large_writes: Mutex<LargeWrites>,
     pub(crate) us: AtomicU64,
     is_over: AtomicBool,
 }
@@ -115,6 +117,7 @@ impl Split {
             first_deadline_ms: AtomicU64::new(u64::MAX),
             committed_at: OnceLock::new(),
             cut: AtomicU64::new(u64::MAX),
+            large_writes: Mutex::default(),
             us: AtomicU64::new(0),
 
             is_over: AtomicBool::new(false),
@@ -355,6 +358,9 @@ impl IntentOwner for Split {
             let pace = std::mem::replace(&mut shard.pace, Pace::AtOnce);
             self.execute(shard, placement, now);
             shard.pace = pace;
+            if let Some(end) = shard.take_large_write() {
+                lock(&self.large_writes).push((shard.index(), end));
+            }
         }
     }
 }

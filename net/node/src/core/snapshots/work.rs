@@ -58,6 +58,9 @@ impl SnapshotWork {
 
 /// The tokens of all shards, if they are free and no long command is half done.
 pub(super) fn take_all<'n>(dispatcher: &Dispatcher<'n>) -> Option<Tokens<'n>> {
+    if dispatcher.contenders.is_waiting(Contender::Snapshot) {
+        return None;
+    }
     let mut tokens = dispatcher.tokens();
     let all = ShardMask::first(tokens.shards_count());
     dispatcher

@@ -19,7 +19,6 @@ use std::sync::Arc;
 use fulmar_cluster::{self as cluster, FormatLevel, NodeId, Time};
 use fulmar_commands::table::{Blocking, CommandId, CommandSpec, Division};
 use fulmar_protocol::CommandError;
-use fulmar_protocol::command::Argv;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::node::BLOCKED;
 use fulmar_protocol::resp::{Token, next_token};
@@ -173,17 +172,9 @@ fn resolved_in(mut reply: &[u8]) -> Option<&[u8]> {
 }
 
 fn pass_on(id: CommandId, reply: &[u8], form: ReplyForm, context: &mut Context<'_, '_>) {
-    let is_error = reply.starts_with(b"-");
-    (context.dispatcher).count(
-        id,
-        if is_error {
-            Outcome::Failed
-        } else {
-            Outcome::Done
-        },
-    );
+    context.dispatcher.count(id, Outcome::of(reply));
     append_reply(reply, form, context.output.replies());
-    if let (true, ReplyForm::Resp(_)) = (is_error, form) {
+    if let (Outcome::Failed, ReplyForm::Resp(_)) = (Outcome::of(reply), form) {
         context.dispatcher.count_error(reply);
     }
 }
@@ -359,15 +350,7 @@ impl Blocked {
             client.admit(spec, &args, context)?;
         }
         let chains = &mut Vec::new();
-        let request = &mut Request::new(
-            spec,
-            Argv {
-                args: &args,
-                staged: &[],
-            },
-            chains,
-            form,
-        );
+        let request = &mut Request::of(spec, &args, chains, form);
         let place = client.place(request, context.dispatcher)?;
         if spec.is_write() {
             client.record_writes(request, context.dispatcher);

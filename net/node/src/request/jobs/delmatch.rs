@@ -8,7 +8,6 @@ use fulmar_cluster::{Epoch, FormatLevel, Range, Time};
 use fulmar_commands::table::CommandId;
 use fulmar_commands::{STEP_KEYS, integer, is};
 use fulmar_protocol::CommandError;
-use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::{RespVersion, Token, next_token};
 
 use super::wait::Acknowledged;
@@ -277,15 +276,9 @@ impl Deletion {
             lane.part = Some(part);
             return Ok(());
         }
-        let (argv, chains) = (
-            Argv {
-                args: &args,
-                staged: &[],
-            },
-            &mut Vec::new(),
-        );
+        let chains = &mut Vec::new();
         let reply = context.aside(target, |context| {
-            client.execute(&mut Request::new(id.spec(), argv, chains, form), context)
+            client.execute(&mut Request::of(id.spec(), &args, chains, form), context)
         })?;
         lane.part = Some(part);
         self.handle_reply(part, Reply::Bytes(reply.bytes));

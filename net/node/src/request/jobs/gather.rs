@@ -44,41 +44,29 @@ impl Job for Gathering {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        let Self {
-            gather,
-            own,
-            sequel,
-            selected,
-        } = self;
-        let is_watch = matches!(sequel, Some(Sequel::Versions(_)));
+        let is_watch = matches!(self.sequel, Some(Sequel::Versions(_)));
         let reply = loop {
-            let reply = client.complete((gather, own), form, context)?;
-            match sequel.take() {
+            let reply = self.complete(client, form, context)?;
+            match self.sequel.take() {
                 None => break reply,
                 Some(one) => match one.follow(reply, &mut client.transaction, context) {
-                    Ok(next) => (*gather, *sequel) = next,
+                    Ok(next) => (self.gather, self.sequel) = next,
                     Err(reply) => break reply,
                 },
             }
         };
-        if let (Some(database), [b'*', b'0'..=b'9', ..]) = (*selected, &reply[..]) {
+        if let (Some(database), [b'*', b'0'..=b'9', ..]) = (self.selected, &reply[..]) {
             client.state.database = database;
             client.registration.publish_client(&client.state);
         }
-        if is_watch || !gather.has_run_here() {
-            let outcome = if reply.starts_with(b"-") {
-                Outcome::Failed
-            } else {
-                Outcome::Done
-            };
-            (context.dispatcher).count(
-                if is_watch {
-                    CommandId::WATCH
-                } else {
-                    gather.id()
-                },
-                outcome,
-            );
+        if is_watch {
+            context
+                .dispatcher
+                .count(CommandId::WATCH, Outcome::of(&reply));
+        } else if !self.gather.has_run_here() {
+            context
+                .dispatcher
+                .count(self.gather.id(), Outcome::of(&reply));
         }
         let (replies, budget) = (
             context.output.replies(),
@@ -105,6 +93,122 @@ impl Job for Gathering {
         Stage::Gathering {
             has_parts_in_flight: self.gather.has_parts_in_flight() || self.own.is_some(),
         }
+    }
+}
+
+impl Gathering {
+    /// Takes the next steps of one gather, up to its merged reply.
+    fn complete(
+        &mut self,
+        client: &mut Client,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt<Vec<u8>> {
+        while !self.gather.is_complete() {
+            match self.run_next_parts(client, form, context) {
+                Ok(()) => {}
+                Err(Halt::Wait(Event::Cluster)) if self.gather.is_late(context.now()) => {
+                    self.gather.give_up(&CommandError::TryAgain);
+                }
+                Err(Halt::Refuse(error)) => self.gather.give_up(&error),
+                Err(halt) => return Err(halt),
+            }
+        }
+        debug_assert!(
+            !self.gather.has_parts_in_flight(),
+            "nothing is executed after its reply"
+        );
+        let random = context.dispatcher.host().random();
+        Ok(self.gather.reply((form.version(), random), &mut |error| {
+            context.dispatcher.count_error(error);
+        }))
+    }
+
+    fn run_next_parts(
+        &mut self,
+        client: &mut Client,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        if self.gather.has_parts_in_flight() {
+            return Err(Event::Reply.into());
+        }
+        if self.own.is_some() {
+            return self.run_own_part(client, form, context);
+        }
+        let (now, nodes) = (
+            context.now(),
+            context
+                .dispatcher
+                .nodes()
+                .ok_or(CommandError::ClusterDown)?,
+        );
+        let view = client.require_serving(self.gather.writes(), |_| ClusterRoute::Split, nodes)?;
+        match self.gather.next(view, now) {
+            Next::Nothing => Ok(()),
+            Next::Later => {
+                if let Some(nodes) = context.dispatcher.nodes_mut() {
+                    nodes.note_returned(context.id, self.gather.deadline());
+                }
+                Err(Event::Cluster.into())
+            }
+            Next::Others => {
+                context.require_room(view.topology().members().len())?;
+                while let number = context.dispatcher.next_part()
+                    && let Some(part) = self.gather.take_part(number)
+                {
+                    let command = Subcommand {
+                        node: part.node,
+                        id: Some(part.id),
+                        args: part.args,
+                        may_repeat: part.may_repeat,
+                        version: form.version(),
+                    };
+                    context
+                        .dispatcher
+                        .send_part(context.id, number, command, |forward| {
+                            forward.user = client.script_user().filter(|_| part.has_script);
+                            forward.database = client.state.database;
+                            forward.due_by(self.gather.deadline());
+                        });
+                }
+                Ok(())
+            }
+            Next::Own => self.run_own_part(client, form, context),
+        }
+    }
+
+    fn run_own_part(
+        &mut self,
+        client: &mut Client,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (part, form) = (
+            context.dispatcher.next_part(),
+            ReplyForm::Part(form.version()),
+        );
+        let reply = context.aside(Target::Part(part), |context| match &mut self.own {
+            Some(split) => Ok(split.step(client, context)?),
+            None => client.execute_own(
+                self.gather.unsent(),
+                self.gather.id() == CommandId::EXEC,
+                form,
+                context,
+            ),
+        })?;
+        match (self.own.take(), client.take_job()) {
+            (None, split @ Some(_)) => self.own = split,
+            // It was aborted, and its keys may be elsewhere by now.
+            (Some(_), Some(_)) => {}
+            (_, None) => {
+                self.gather.note_executed_here(part);
+                if !reply.is_empty() {
+                    self.gather.fill(part, Reply::Bytes(reply.bytes));
+                }
+            }
+        }
+        Ok(())
     }
 }
 
@@ -265,120 +369,6 @@ impl Client {
                 CommandId::CLIENT_CACHING | CommandId::CLIENT_TRACKING
             );
             self.note_foreign_keys(spec, &args, is_asked);
-        }
-        Ok(())
-    }
-
-    /// Takes the next steps of one gather, up to its merged reply.
-    fn complete(
-        &mut self,
-        (gather, own): (&mut Gather, &mut Option<RunningJob>),
-        form: ReplyForm,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt<Vec<u8>> {
-        while !gather.is_complete() {
-            match self.run_next_parts((gather, own), form, context) {
-                Ok(()) => {}
-                Err(Halt::Wait(Event::Cluster)) if gather.is_late(context.now()) => {
-                    gather.give_up(&CommandError::TryAgain);
-                }
-                Err(Halt::Refuse(error)) => gather.give_up(&error),
-                Err(halt) => return Err(halt),
-            }
-        }
-        debug_assert!(
-            !gather.has_parts_in_flight(),
-            "nothing is executed after its reply"
-        );
-        let random = context.dispatcher.host().random();
-        Ok(gather.reply((form.version(), random), &mut |error| {
-            context.dispatcher.count_error(error);
-        }))
-    }
-
-    fn run_next_parts(
-        &mut self,
-        (gather, own): (&mut Gather, &mut Option<RunningJob>),
-        form: ReplyForm,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt {
-        if gather.has_parts_in_flight() {
-            return Err(Event::Reply.into());
-        }
-        if own.is_some() {
-            return self.run_own_part((gather, own), form, context);
-        }
-        let (now, nodes) = (
-            context.now(),
-            context
-                .dispatcher
-                .nodes()
-                .ok_or(CommandError::ClusterDown)?,
-        );
-        let view = self.require_serving(gather.writes(), |_| ClusterRoute::Split, nodes)?;
-        match gather.next(view, now) {
-            Next::Nothing => Ok(()),
-            Next::Later => {
-                if let Some(nodes) = context.dispatcher.nodes_mut() {
-                    nodes.note_returned(context.id, gather.deadline());
-                }
-                Err(Event::Cluster.into())
-            }
-            Next::Others => {
-                context.require_room(view.topology().members().len())?;
-                while let number = context.dispatcher.next_part()
-                    && let Some(part) = gather.take_part(number)
-                {
-                    let command = Subcommand {
-                        node: part.node,
-                        id: Some(part.id),
-                        args: part.args,
-                        may_repeat: part.may_repeat,
-                        version: form.version(),
-                    };
-                    context
-                        .dispatcher
-                        .send_part(context.id, number, command, |forward| {
-                            forward.user = self.script_user().filter(|_| part.has_script);
-                            forward.database = self.state.database;
-                            forward.due_by(gather.deadline());
-                        });
-                }
-                Ok(())
-            }
-            Next::Own => self.run_own_part((gather, own), form, context),
-        }
-    }
-
-    fn run_own_part(
-        &mut self,
-        (gather, own): (&mut Gather, &mut Option<RunningJob>),
-        form: ReplyForm,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt {
-        let (part, form) = (
-            context.dispatcher.next_part(),
-            ReplyForm::Part(form.version()),
-        );
-        let reply = context.aside(Target::Part(part), |context| match own {
-            Some(split) => Ok(split.step(self, context)?),
-            None => self.execute_own(
-                gather.unsent(),
-                gather.id() == CommandId::EXEC,
-                form,
-                context,
-            ),
-        })?;
-        match (own.take(), self.take_job()) {
-            (None, split @ Some(_)) => *own = split,
-            // It was aborted, and its keys may be elsewhere by now.
-            (Some(_), Some(_)) => {}
-            (_, None) => {
-                gather.note_executed_here(part);
-                if !reply.is_empty() {
-                    gather.fill(part, Reply::Bytes(reply.bytes));
-                }
-            }
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use super::retry::Retry;
 use crate::config::Dispatch;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Event};
+use crate::locks::lock;
 use crate::request::{Client, Context, Job, Origin, Request, Stage};
 use crate::shards::split::{Decision, Split};
 use crate::wire::form::ReplyForm;
@@ -175,6 +176,7 @@ impl Job for Splitting {
                 .end_transaction(client.transaction.abandon());
         }
         let (out, mut whole) = (context.output.replies(), Replies::default());
+        let start = out.bytes.len();
         if let ReplyForm::Resp(_) = form {
             dispatcher.count(spec.id, self.reply(form, out, dispatcher));
         } else {
@@ -187,6 +189,10 @@ impl Job for Splitting {
             self.split.us.load(Relaxed),
             Some(&client.state),
         );
+        let writes = std::mem::take(&mut *lock(&self.split.large_writes));
+        if !writes.is_empty() {
+            context.hold_reply(start, form, writes);
+        }
         Ok(())
     }
 
@@ -217,15 +223,8 @@ impl Splitting {
             let has_failed = replies.bytes[at.start] == b'-';
             match merge {
                 None => {
+                    dispatcher.count(spec.id, Outcome::of(&replies.bytes[at.start..]));
                     out.append_part(replies, at);
-                    dispatcher.count(
-                        spec.id,
-                        if has_failed {
-                            Outcome::Failed
-                        } else {
-                            Outcome::Done
-                        },
-                    );
                 }
                 Some(Merge::ByKey) => out.append_part(replies, at.start + b"*1\r\n".len()..at.end),
                 Some(_) if has_failed && outcome == Outcome::Done => {
@@ -234,7 +233,7 @@ impl Splitting {
                 }
                 Some(_) => return sum += i64::from(replies.bytes[at] == *b":1\r\n"),
             }
-            if has_failed {
+            if has_failed && matches!(form, ReplyForm::Resp(_)) {
                 dispatcher.count_error(&out.bytes);
             }
         });

@@ -3,9 +3,8 @@
 //! A command that can't be executed yet waits; see `deferred`. If another node should execute it, the sender
 //! gets the reason and tries again.
 
-use fulmar_cluster::Epoch;
 use fulmar_cluster::replication::WriteId;
-use fulmar_cluster::{Layout, Topology};
+use fulmar_cluster::{Epoch, Layout, Time, Topology};
 use fulmar_commands::Transaction;
 use fulmar_commands::table::{Merge, Scope};
 use fulmar_protocol::command::Argv;
@@ -290,6 +289,10 @@ impl InboundNodeSession {
                 }
                 Some(stop) => Err(stop),
                 None if is_delayed => Ok(false),
+                // It would take its shards in each turn, ahead of the command that it waits for.
+                None if is_busy && context.dispatcher.contenders.is_waiting(command.contender) => {
+                    Ok(false)
+                }
                 None if context.output.is_full() => Err(Stop::Wait),
                 None if context.dispatcher.is_slice_over() => Err(Stop::Again),
                 None => self.resume(&mut command, context),
@@ -300,9 +303,7 @@ impl InboundNodeSession {
                 _ => self.deferred.push(command),
             }
         }
-        if stop.is_none() {
-            self.tried = (now, scripted_count);
-        }
+        self.tried = (stop.map_or(now, |_| Time(0)), scripted_count);
         stop
     }
 
@@ -327,7 +328,12 @@ impl InboundNodeSession {
         context.contender = connection;
         self.client.reads_at_once = false;
         command.aborts_count = std::mem::take(&mut self.client.aborts_count);
-        Ok(state?.map(|state| command.state = state).is_none())
+        let Some(state) = state? else {
+            return Ok(true);
+        };
+        command.state = state;
+        context.dispatcher.contenders.renew(&mut command.contender);
+        Ok(false)
     }
 
     /// Executes or refuses a command. Returns its state if it has to be deferred.
@@ -367,6 +373,10 @@ impl InboundNodeSession {
                 return Err(stop_for(event, context));
             }
             Err(Halt::Wait(Event::Key | Event::Lock)) => {
+                // It gets a place of its own, and later commands must not inherit the link's.
+                if let link @ Contender::Connection(_) = context.contender {
+                    context.dispatcher.contenders.leave(link);
+                }
                 context.dispatcher.wait(Wake::Keys, context.id);
                 return Ok(Some(State::Waiting));
             }
