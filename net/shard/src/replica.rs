@@ -25,7 +25,7 @@ use pieces::Arriving;
 use pins::Pins;
 use std::cell::RefCell;
 
-use crate::{Cause, Change, Charge, Effect, KeyEvent, Now, Shard};
+use crate::{Cause, Change, Charge, Effect, Now, Shard};
 
 pub(crate) use held_writes::HeldWrites;
 use names::Names;
@@ -78,8 +78,9 @@ impl Replica {
     pub(crate) fn log(&mut self, change: Change<'_>, cache: &mut Cache, now: Now) {
         match change {
             Change::Key(key, cause, effect) => {
-                if cause == Cause::Command(Some(KeyEvent::Del)) {
-                    self.track_deletion(key, cache);
+                if let (Cause::Command(event), Effect::Deleted | Effect::Missing) = (cause, effect)
+                {
+                    self.track_deletion(key, event, cache);
                 }
                 self.log_write(cache, key, (effect, Intent::of(cause)), now);
             }

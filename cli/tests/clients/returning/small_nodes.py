@@ -92,7 +92,7 @@ def a_stop_does_not_wait_for_merges_that_nobody_takes(context):
         small, large = leave_to_small_node(cluster)
         for node in large:
             node.start()
-        wait_until(lambda: "primaries to take the keys" in str(large[0].status()), 20, "it merges", 0.1)
+        wait_until(lambda: large[0].log_lines("primaries to take the keys"), 20, "it merges", 0.1)
         for node in cluster.nodes:
             node.signal(signal.SIGTERM)
         for node in cluster.nodes:

@@ -77,9 +77,13 @@ impl Replica {
 
     /// A gap that has forgotten its writes takes no evictable key, so it needs only the deletions of the others.
     #[inline(never)]
-    pub(super) fn track_deletion(&mut self, key: &Key<'_>, cache: &Cache) {
+    pub(super) fn track_deletion(&mut self, key: &Key<'_>, event: Option<KeyEvent>, cache: &Cache) {
         if !cache.may_lose(key, false) {
-            let change = KeyChange::new(Scope::Deletion, key.database().0, key.bytes());
+            let scope = match event {
+                Some(KeyEvent::Del) => Scope::Deletion,
+                _ => Scope::Removal,
+            };
+            let change = KeyChange::new(scope, key.database().0, key.bytes());
             self.replication.track(range_of(key), change, false);
         }
     }

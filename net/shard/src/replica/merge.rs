@@ -11,6 +11,8 @@ use crate::{Access, Account, Cause, Change, Charge, Effect, Now, Shard, Shortage
 
 /// Changed keys give way when less than this is free, and nothing can be evicted. They keep as much themselves.
 const SPARE_BYTES: usize = 64 << 10;
+/// The names of deleted keys may then still grow by this much, since a full node needs deletions most.
+const DELETIONS_BYTES: usize = 1 << 20;
 
 impl Shard {
     /// Sends the requests and replies of its merges. True if it has sent some to itself, which the next call answers.
@@ -84,7 +86,7 @@ impl Shard {
                 // Deletions keep the memory that they have got within the limit.
                 replication.forget_changed_keys(
                     Forgotten::Deletions,
-                    replica.granted_merge_bytes + SPARE_BYTES,
+                    replica.granted_merge_bytes + DELETIONS_BYTES,
                 );
             } else {
                 replica.granted_merge_bytes = bytes;

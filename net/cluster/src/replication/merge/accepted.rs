@@ -41,7 +41,7 @@ pub(super) enum Knowledge {
     Unchanged,
     /// or it has forgotten that,
     Unknown,
-    /// and also its deletions.
+    /// but the key may have been removed.
     PerhapsDeleted,
 }
 

@@ -33,6 +33,8 @@ pub enum Scope {
     Deletion,
     /// Any, since there were too many deletions to remember.
     UnknownDeletions,
+    /// Like a deletion, but the key was renamed or has lost its last element. Other copies may have further elements.
+    Removal,
 }
 
 /// What a set no longer knows.
@@ -102,6 +104,7 @@ impl<'a> KeyChange<'a> {
             Scope::Swap,
             Scope::Deletion,
             Scope::UnknownDeletions,
+            Scope::Removal,
         ];
         let (kind, database) = (input.try_get_u8().ok()?, input.try_get_u8().ok()?);
         let length = usize::from(input.try_get_u16_le().ok()?);
@@ -134,7 +137,9 @@ impl<'a> KeyChange<'a> {
     /// Whether a key is known to be among those that it is about.
     pub(super) fn includes(&self, (database, key): (u8, &[u8]), store: &dyn MergeStore) -> bool {
         match self.scope {
-            Scope::Key | Scope::Deletion => (self.database, self.text) == (database, key),
+            Scope::Key | Scope::Deletion | Scope::Removal => {
+                (self.database, self.text) == (database, key)
+            }
             Scope::Pattern => self.database == database && store.is_match(self.text, key),
             Scope::Database | Scope::Swap => self.database == database,
             Scope::All => true,
@@ -179,10 +184,12 @@ impl ChangedKeys {
         self.key_bytes[without as usize..].iter().sum()
     }
 
-    /// Whether it has the deletion of this key, or has forgotten deletions.
+    /// Whether it has the deletion or removal of this key, or has forgotten deletions.
     pub(super) fn may_have_deletion(&self, database: u8, key: &[u8]) -> bool {
         self.forgotten == Forgotten::Deletions
-            || self.contains(KeyChange::new(Scope::Deletion, database, key))
+            || [Scope::Deletion, Scope::Removal]
+                .iter()
+                .any(|&scope| self.contains(KeyChange::new(scope, database, key)))
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
@@ -210,7 +217,8 @@ impl ChangedKeys {
     pub(super) fn insert(&mut self, change: KeyChange<'_>) {
         match change.scope {
             Scope::Key if self.is_overflowed() => {}
-            Scope::Deletion | Scope::Pattern if self.forgotten == Forgotten::Deletions => {}
+            Scope::Deletion | Scope::Removal | Scope::Pattern
+                if self.forgotten == Forgotten::Deletions => {}
             _ if self.contains(change) => {}
             Scope::Unknown => self.forget(Forgotten::Writes),
             Scope::UnknownDeletions => self.forget(Forgotten::Deletions),
@@ -231,7 +239,7 @@ impl ChangedKeys {
         let bytes = self.records.len() - offset as usize;
         match change.scope {
             Scope::Key => self.key_bytes[0] += bytes,
-            Scope::Deletion => self.key_bytes[1] += bytes,
+            Scope::Deletion | Scope::Removal => self.key_bytes[1] += bytes,
             _ => self.wide.push(offset),
         }
     }

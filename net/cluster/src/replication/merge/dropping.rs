@@ -9,7 +9,7 @@ use crate::{Range, Time};
 /// The changes that are about many keys. One that has forgotten its keys means all.
 fn wide_changes(records: &[u8]) -> impl Iterator<Item = KeyChange<'_>> {
     KeyChange::decode_all(records).filter_map(|change| match change.scope {
-        Scope::Key | Scope::Deletion | Scope::UnknownDeletions => None,
+        Scope::Key | Scope::Deletion | Scope::Removal | Scope::UnknownDeletions => None,
         Scope::Unknown => Some(KeyChange {
             scope: Scope::All,
             ..change
