@@ -19,8 +19,10 @@ use crate::{Now, Shard};
 
 /// No long command begins for this long after a hand-over has found long commands at work. It is tried again before.
 const HAND_OVER_MS: u64 = 2 * REPEAT_MS;
-/// They count as at work for this long after the last, since the replicas must get its writes too.
-const AT_WORK_MS: u64 = 5_000;
+/// They count as at work for this long after the last, since the replicas must get its writes too,
+const AT_WORK_MS: u64 = REPEAT_MS;
+/// and for this long after a large write.
+const LARGE_WRITE_MS: u64 = 5_000;
 
 /// What one long command, or its transaction, has of one shard.
 #[derive(Default)]
@@ -247,12 +249,17 @@ impl Shard {
     pub fn unlock(&mut self, owner: u64, now: Now) {
         self.end_locked_command(owner);
         self.restore_time();
+        let is_large = self
+            .replica
+            .as_ref()
+            .is_some_and(|one| one.is_write_large());
+        let until_ms = now.time.0 + if is_large { LARGE_WRITE_MS } else { AT_WORK_MS };
         let locks = &mut self.consumers.locks;
         let mut ranges = locks.taken.swap_remove(locks.index_of(owner)).ranges;
         if now.time.0 < locks.at_work.1 {
             ranges.insert_all(&locks.at_work.0);
         }
-        *locks.at_work = (ranges, now.time.0 + AT_WORK_MS);
+        *locks.at_work = (ranges, until_ms.max(locks.at_work.1));
         self.note_locks();
     }
 

@@ -73,6 +73,12 @@ impl Replica {
         }
     }
 
+    /// Whether followers need some turns for what the present command has written.
+    #[inline]
+    pub(crate) fn is_write_large(&self) -> bool {
+        self.command_bytes >= LARGE_WRITE_BYTES
+    }
+
     /// Appends a change to the log.
     #[inline(always)]
     pub(crate) fn log(&mut self, change: Change<'_>, cache: &mut Cache, now: Now) {
@@ -262,10 +268,7 @@ impl Shard {
     /// Where the last command ends in the log, if it was a large write.
     #[inline]
     pub fn take_large_write(&mut self) -> Option<LogOffset> {
-        let replica = self
-            .replica
-            .as_mut()
-            .filter(|one| one.command_bytes >= LARGE_WRITE_BYTES)?;
+        let replica = self.replica.as_mut().filter(|one| one.is_write_large())?;
         (replica.command_bytes, replica.last_large_write) = (0, replica.replication.log_head());
         Some(replica.last_large_write)
     }
