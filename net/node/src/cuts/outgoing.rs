@@ -31,12 +31,18 @@ pub(super) const PART_BYTES_MAX: usize = 8 << 20;
 const KEPT_BYTES_MAX: usize = 64 * 1_024;
 /// All shards take part in a cut this often, for the reports of reads.
 const IDLE_MS: u64 = 100;
+/// A cut wakes cores on both nodes. So after one with this many writes, the next collects writes for up to `REST_MS`,
+const BUSY_WRITES_MIN: u64 = 4;
+const REST_MS: u64 = 2;
+/// unless a client has waited for replicas within this time.
+const HURRIED_MS: u64 = 1_000;
 
 pub(crate) struct OutgoingCuts {
     number: Number,
     /// The shards that have yet to close that cut.
     open_count: AtomicUsize,
     is_wanted: AtomicBool,
+    hurries_until_ms: AtomicU64,
     parts: Box<[Part]>,
 }
 
@@ -86,8 +92,9 @@ struct Stream {
     frames: Vec<u8>,
     batches_count: u32,
     is_exact: bool,
-    /// The shard's count of changes at its last cut.
+    /// The shard's count of changes at its last cut, and how many of them that cut has.
     changes_count: u64,
+    writes_count: u64,
 }
 
 /// What a shard's own core learns in each turn.
@@ -115,6 +122,7 @@ impl OutgoingCuts {
             number: Number::default(),
             open_count: AtomicUsize::new(0),
             is_wanted: AtomicBool::new(false),
+            hurries_until_ms: AtomicU64::new(0),
             parts: (0..shards_count).map(part).collect(),
         }
     }
@@ -122,6 +130,11 @@ impl OutgoingCuts {
     /// Asks for a cut. True if core 0 must be woken for that.
     pub(crate) fn want(&self) -> bool {
         !self.is_wanted.load(SeqCst) && !self.is_wanted.swap(true, SeqCst)
+    }
+
+    /// A client waits for replicas.
+    pub(crate) fn hurry(&self, now: Time) {
+        self.hurries_until_ms.store(now.0 + HURRIED_MS, Relaxed);
     }
 
     pub(crate) fn is_open_at(&self, shard: ShardIndex) -> bool {
@@ -169,7 +182,8 @@ impl OutgoingCuts {
         shard.replicate(now, |replication, store| {
             state.follow(replication);
             for (&node, stream) in state.streams.iter_mut().filter(|(_, one)| one.is_included) {
-                stream.changes_count = changes_count;
+                stream.writes_count =
+                    changes_count - std::mem::replace(&mut stream.changes_count, changes_count);
                 if stream.fill(node, (replication, store), bytes_max, now.cluster_time()) {
                     self.want();
                 }
@@ -316,6 +330,7 @@ pub(crate) struct CutLeader {
     /// The included and the awaited followers, as all shards know them. They are told again when that changes, and at `tells_all_at`.
     told: [SmallVec<[NodeId; 4]>; 2],
     tells_all_at: Time,
+    rests_until: Time,
 }
 
 impl CutLeader {
@@ -323,9 +338,9 @@ impl CutLeader {
         self.included.is_some()
     }
 
-    /// Whether the next turn would begin a cut.
-    pub(crate) fn has_work(&self, cuts: &OutgoingCuts) -> bool {
-        !self.is_open() && cuts.is_wanted.load(SeqCst)
+    /// When the next cut is to begin, if one is wanted.
+    pub(crate) fn due(&self, cuts: &OutgoingCuts) -> Option<Time> {
+        (!self.is_open() && cuts.is_wanted.load(SeqCst)).then_some(self.rests_until)
     }
 
     pub(crate) fn note_broken(&mut self, cuts: &OutgoingCuts, broken: &Broken) {
@@ -353,6 +368,7 @@ impl CutLeader {
         mut is_awaited: impl FnMut(&Links, NodeId, u64) -> bool,
     ) {
         if self.is_open()
+            || now < self.rests_until
             || !(cuts.is_wanted.swap(false, SeqCst) || self.is_owed || now >= self.tells_all_at)
         {
             return;
@@ -418,6 +434,7 @@ impl CutLeader {
             .iter()
             .map(|shard| lock(&cuts.parts[shard.index()].state))
             .collect();
+        let mut may_rest = now.0 >= cuts.hurries_until_ms.load(Relaxed);
         for node in included {
             let streams = || parts.iter().map(|part| part.streams.get(&node));
             let cut = Cut {
@@ -426,6 +443,11 @@ impl CutLeader {
                     .all(|one| one.is_some_and(|one| one.is_included && one.is_exact)),
                 labels: parts[0].labels.to_bits(),
             };
+            may_rest &= cut.is_exact
+                && streams().flatten().map(|one| one.writes_count).sum::<u64>() >= BUSY_WRITES_MIN
+                && streams()
+                    .flatten()
+                    .all(|one| one.frames.len() <= KEPT_BYTES_MAX);
             let link = Remote::Node(node).link_for(Purpose::Replicate);
             if let Some(out) = links.writer(link, now).filter(|_| cut.batches_count > 0) {
                 let mut encoder = Encoder::new(out);
@@ -436,6 +458,9 @@ impl CutLeader {
                     .flatten()
                     .for_each(|one| out.extend_from_slice(&one.frames));
             }
+        }
+        if may_rest {
+            self.rests_until = now.plus_ms(REST_MS);
         }
         for part in &mut parts {
             for stream in part.streams.values_mut() {

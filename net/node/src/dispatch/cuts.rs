@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::Dispatcher;
 use super::time_slice::SLICE_US;
+use super::waits::Wake;
 use crate::cuts::Pressure;
 use crate::locks::lock;
 use crate::shards::token::Tokens;
@@ -107,7 +108,10 @@ impl Dispatcher<'_> {
         }
         if let Some(nodes) = &mut self.nodes {
             nodes.send_cut(cuts, now);
-            self.has_unsent_writes |= nodes.leader.has_work(cuts);
+            match nodes.leader.due(cuts) {
+                Some(at) if at > now => self.waits.wake_by(Wake::Links, at),
+                due => self.has_unsent_writes |= due.is_some(),
+            }
         }
     }
 }

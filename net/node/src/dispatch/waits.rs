@@ -34,7 +34,7 @@ pub(crate) enum Wake {
     /// A batch has come back from another core.
     Batch,
     Tick,
-    /// The core itself has forwarded commands to send again, or a full sync to continue.
+    /// The core itself has forwarded commands to send again, a full sync to continue, or a cut to begin.
     Links,
     /// The core itself continues a snapshot.
     Snapshot,
@@ -189,6 +189,7 @@ impl Dispatcher<'_> {
 
     /// Waits for the next acknowledgement of a replica, at the latest until `deadline`.
     pub(crate) fn wait_for_acks(&mut self, id: ConnectionId, deadline: Time) {
+        self.process.outgoing_cuts.hurry(self.now().cluster_time());
         self.wait(Wake::Acks, id);
         self.waits.wake_by(Wake::Acks, deadline);
     }
