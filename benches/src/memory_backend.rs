@@ -37,7 +37,7 @@ pub struct Feed {
 }
 
 /// Measures how many GETs and SETs a second the cores of this configuration execute, each on its own CPU, for
-/// `duration` after `warm_up`.
+/// `duration`. That begins `warm_up` after the first requests.
 ///
 /// # Errors
 /// Those of a server's start.
@@ -60,6 +60,11 @@ pub fn run(
     let node = boot.finish(shards, Io::Uring, None)?;
     let executed =
         || node.calls_count(CommandId::named("get")) + node.calls_count(CommandId::named("set"));
+    let first_count: usize = feeds
+        .iter()
+        .flat_map(|feed| &feed.first)
+        .map(|request| count_of(b"*", request))
+        .sum();
     thread::scope(|scope| {
         for (index, feed) in feeds.into_iter().enumerate() {
             let (node, cpu) = (&node, cpus[index % cpus.len()]);
@@ -69,6 +74,9 @@ pub fn run(
                 let core = node.core(index, MemoryBackend::new(node, feed), vec![listener]);
                 core.run().expect("memory does not fail");
             });
+        }
+        while node.calls_count(CommandId::named("set")) < first_count as u64 {
+            thread::sleep(Duration::from_millis(10));
         }
         thread::sleep(warm_up);
         let before = executed();
