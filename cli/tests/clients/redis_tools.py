@@ -48,7 +48,7 @@ def redis_benchmark(context):
         pairs = [(1, 1), (50, 16)] if is_message else [(1, 64), (50, 1), (1000, 16)]
     with context.serve() as server:
         for connections, pipeline in pairs:
-            requests = {1: 2000, 16: 10_000, 64: 20_000}[pipeline]
+            requests = {1: 2000, 16: 10_000, 64: 20_480}[pipeline]  # With a remainder it may abort at its end.
             requests *= 20 if context.long else 1
             output = tool(server, "redis-benchmark", "-t", "ping,set,get,incr,mset",
                           "-n", requests, "-c", connections, "-P", pipeline, "-r", 100_000,
