@@ -134,6 +134,15 @@ impl Shard {
         self.consumers.locks.has_key(key)
     }
 
+    /// Whether a long command may have a key in this one's range.
+    pub fn has_locks_beside(&self, key: &[u8]) -> bool {
+        let range_of = |name| self.cache.key(name).plain_range();
+        self.consumers.locks.taken.iter().any(|Taken { lock, .. }| {
+            !lock.prefixes.is_empty()
+                || lock.keys.iter().any(|name| range_of(name) == range_of(key))
+        })
+    }
+
     /// False while a hand-over waits for the long commands to end.
     pub fn takes_locks(&self, now: Now) -> bool {
         let is_here = |range| self.replication().is_some_and(|one| one.is_primary(range));

@@ -171,15 +171,17 @@ impl<'n> Dispatcher<'n> {
         tokens: &mut Tokens<'_>,
     ) -> Attempt {
         if self.may_use_any((spec, args)) {
-            // Counting or listing keys sees no values.
-            let (needs_locks, mut is_locked) =
-                (spec.scope != Scope::AllShards || spec.is_write(), false);
             for index in shards.iter() {
                 self.settle_intents(index, tokens);
-                is_locked |= needs_locks && tokens.shard(index).has_locks();
-            }
-            if is_locked {
-                return Err(Event::Lock.into());
+                let is_locked = match spec.id {
+                    CommandId::CLUSTER_DELSTEP => tokens.shard(index).has_locks_beside(args[2]),
+                    // Counting or listing keys sees no values.
+                    _ if spec.scope == Scope::AllShards && !spec.is_write() => false,
+                    _ => tokens.shard(index).has_locks(),
+                };
+                if is_locked {
+                    return Err(Event::Lock.into());
+                }
             }
         }
         let keys = spec.keys_in(args).map(|key| self.placement.place(key));
