@@ -3,6 +3,7 @@
 import contextlib
 import os
 import random
+import tempfile
 import threading
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -177,6 +178,19 @@ def long_commands_take_turns(context):
                 link.send((encode("SORT", number % keys_count, "LIMIT", 0, 1) + encode("EVAL", "return redis.call('INCR', KEYS[1])", 1, "turns")) * 10)
             first_turns = [[link.reply() for _ in range(20)][1] for link in links]
             require(max(first_turns) <= 4 * count, f"the clients' first turns are {first_turns}")
+
+
+@check(timeout=120, **ONCE)
+def save_and_delmatch_end_beside_long_commands(context):
+    with tempfile.TemporaryDirectory() as directory, context.serve(shards=6, snapshot_dir=directory) as server, \
+            Connection(server.port, 60) as link:
+        pipeline(link, [("ZADD", key, *(word for number in range(8_000) for word in (1, number))) for key in range(4)])
+        with repeating(server.port, 8, lambda one, number: one.ok("ZUNIONSTORE", f"sum:{number}", 1, number % 4)) as replies:
+            for command, count_max in ((("SAVE",), 100), (("DELMATCH", "nothing*"), 500)):
+                before = len(replies)
+                link.ok(*command)
+                context.note(f"{len(replies) - before} long commands have passed {command[0]}")
+                require(len(replies) - before < count_max, f"{len(replies) - before} long commands have passed {command[0]}")
 
 
 @check(timeout=60, **ONCE)

@@ -1,5 +1,7 @@
 //! The keys that a long command has locked in its shards.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use fulmar_cluster::Range;
 use fulmar_commands::table::{CommandSpec, Scope};
 use fulmar_shard::{Access, KeyLock, Now, Resumption, ShardMask};
@@ -109,7 +111,10 @@ impl Dispatcher<'_> {
         tokens: &mut Tokens<'_>,
     ) -> Attempt {
         let takes_locks = |shard| tokens.shard(shard).takes_locks(self.now());
-        if !(self.long_commands.have_room_for_fiber() && shards.iter().all(takes_locks)) {
+        let is_saving = self.now().time.0 < self.process.snapshots.closing_until_ms.load(Relaxed);
+        if is_saving
+            || !(self.long_commands.have_room_for_fiber() && shards.iter().all(takes_locks))
+        {
             // So that other nodes go on waiting.
             self.report_held_back();
             self.contenders.park(contender, shards, false);

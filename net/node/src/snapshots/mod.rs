@@ -11,8 +11,8 @@ pub(crate) mod load;
 pub(crate) mod stats;
 pub(crate) mod watchdog;
 
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -45,6 +45,8 @@ pub(crate) struct Snapshots {
     pub(super) lacks_flash: bool,
     /// Some core may have work.
     pub(super) is_active: AtomicBool,
+    /// No long command begins before this time, since a snapshot is catching up with the last ones.
+    pub(crate) closing_until_ms: AtomicU64,
     pub(super) is_loading: AtomicBool,
 
     pub(super) state: Mutex<State>,
@@ -126,6 +128,7 @@ impl Snapshots {
             primaries: found.primaries,
             skips_evictable: found.skips_evictable,
             lacks_flash: found.lacks_flash,
+            closing_until_ms: AtomicU64::new(0),
             is_active: AtomicBool::new(load.is_some()),
             is_loading: AtomicBool::new(load.is_some()),
 

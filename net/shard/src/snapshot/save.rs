@@ -59,6 +59,8 @@ pub(crate) struct Saver {
     redated: BTreeSet<(Label, Vec<u8>)>,
     redated_bytes: usize,
     uses_count: u64,
+    /// The large values that were stored meanwhile, as far as no longer steps have made up for them.
+    stored_bytes: usize,
     body: Vec<u8>,
 }
 
@@ -120,8 +122,10 @@ impl Saver {
     }
 
     fn step(&mut self, cache: &mut Cache, now: Now) {
-        let mut count = 1 + self.take_uses(cache) / USES_PER_STEP;
-        // Few commands that each replace much can outrun the usual steps.
+        let extra_bytes = self.stored_bytes.min(STEP_BYTES_MAX / 4);
+        self.stored_bytes -= extra_bytes;
+        let mut count = 1 + self.take_uses(cache) / USES_PER_STEP + extra_bytes / STEP_BYTES;
+        // Few commands that each change much can still outrun these steps.
         if self.sealed_bytes > 2 * cache.stats().pages_resident * PAGE_BYTES as u64 {
             count = count.max(STEP_BYTES_MAX / STEP_BYTES);
         }
@@ -214,7 +218,14 @@ impl Consumer for Option<Box<Saver>> {
         let Some(saver) = self else { return };
         match *change {
             Change::Key(key, _, Effect::Edited(_, edits)) => saver.write_edits(key, edits, cache),
-            Change::Key(key, _, Effect::Short | Effect::Whole) => cache.withdraw(key),
+            Change::Key(key, _, Effect::Short) => cache.withdraw(key),
+            Change::Key(key, _, Effect::Whole) => {
+                saver.stored_bytes += cache
+                    .footprint(key, Time(0))
+                    .filter(|&bytes| bytes > STEP_BYTES)
+                    .unwrap_or(0);
+                cache.withdraw(key);
+            }
             Change::Swap([one, two]) => {
                 saver.write_withdrawn(cache);
                 saver.labels.swap(one.0.into(), two.0.into());
@@ -270,6 +281,7 @@ impl Shard {
             redated: BTreeSet::new(),
             redated_bytes: 0,
             uses_count: 0,
+            stored_bytes: 0,
             body: Vec::new(),
         });
         saver.take_uses(&self.cache);

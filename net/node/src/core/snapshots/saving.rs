@@ -23,6 +23,8 @@ const OVERRUN_BYTES: (usize, usize) = (4 << 20, 256 << 20);
 
 /// How long the last snapshot waits for the writes to flash.
 const FLUSH_MS_MAX: u64 = 2_000;
+/// The least and the most time for which long commands wait while it saves the results of the last ones.
+const CLOSING_MS: (u64, u64) = (200, 10_000);
 const ENDLESS: &str = "values are replaced faster than they can be saved";
 const TOO_SLOW: &str = "the disk is too slow for the writes that arrive";
 
@@ -238,11 +240,18 @@ impl Attempt {
         let Some(mut tokens) = take_all(dispatcher) else {
             return;
         };
+        let closing_until_ms = &process.snapshots.closing_until_ms;
         let indices = || (0..process.config.shards).map(ShardIndex);
         let step = |shard: &mut Shard| shard.save_some(true, now, |block| self.append(block));
         if !indices().all(|index| matches!(step(tokens.shard(index)), Ok(true))) {
+            // For as long as it has taken so far, so that each try has more time than the last.
+            if now.time.0 > closing_until_ms.load(Relaxed) + CLOSING_MS.0 {
+                let ms = (now.time.0 - self.began.0).clamp(CLOSING_MS.0, CLOSING_MS.1);
+                closing_until_ms.store(now.time.0 + ms, Relaxed);
+            }
             return;
         }
+        closing_until_ms.store(0, Relaxed);
         let is_flash_written = indices()
             .filter(|&index| !tokens.shard(index).flush_flash())
             .count()
