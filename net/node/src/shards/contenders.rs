@@ -79,15 +79,19 @@ impl<'n> Contenders<'n> {
     #[cold]
     pub(crate) fn wait(&self, contender: Contender, shards: &ShardMask, may_hold_long: bool) {
         let (ticket, mut place) = self.place_of(contender, shards);
+        // It was not called. With its old ticket it would go ahead of what it waits for, again and again.
+        if place.stage == Stage::Parked {
+            return;
+        }
         let hold = self.longest_hold(shards);
-        let now = (
+        let next = (
             Stage::Waiting,
             self.reservable(ticket, shards, may_hold_long),
             hold,
         );
         place.may_hold_long = may_hold_long;
-        if (place.stage, place.reserved, place.known_hold) != now {
-            (place.stage, place.reserved, place.known_hold) = now;
+        if (place.stage, place.reserved, place.known_hold) != next {
+            (place.stage, place.reserved, place.known_hold) = next;
             self.enter(ticket, shards, &place.reserved);
             self.latches.signal(self.core);
         }
@@ -127,8 +131,9 @@ impl<'n> Contenders<'n> {
         if !self.places.borrow().is_empty()
             && let Some(ticket) = self.ticket_of(contender, shards)
             && let Some(place) = self.places.borrow_mut().get_mut(&(contender, ticket))
+            // A parked one reserves nothing, and mostly parks again.
+            && std::mem::replace(&mut place.stage, Stage::Served) != Stage::Parked
         {
-            place.stage = Stage::Served;
             self.latches.signal(self.core);
         }
     }
@@ -139,14 +144,7 @@ impl<'n> Contenders<'n> {
         let last = places
             .range_mut(ids_of(contender))
             .rfind(|(_, place)| place.shards == *shards);
-        if let Some((
-            _,
-            place @ Place {
-                stage: Stage::Served,
-                ..
-            },
-        )) = last
-        {
+        if let Some((_, place)) = last.filter(|(_, place)| place.stage == Stage::Served) {
             place.stage = Stage::Called;
         }
     }

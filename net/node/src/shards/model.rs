@@ -167,6 +167,7 @@ fn the_end_of_a_lock_goes_to_those_who_have_waited() {
         let [busy, waiting] = [0, 1].map(|core| Taker::core(ShardIndex(core)));
         let [others, contenders] = [busy, waiting].map(|core| Contenders::new(&latches, core));
         contenders.park(WHO, &mask(&[0, 1]), true);
+        contenders.wait(WHO, &mask(&[0, 1]), false);
         assert!(contenders.ready().is_empty() && others.admit_long(WHO, &mask(&[1])));
 
         assert!(latches.try_take(0, busy));
