@@ -580,8 +580,7 @@ impl Forwards {
                 }
                 forward.reply.extend_from_slice(bytes);
                 let reply = std::mem::take(&mut forward.reply);
-                // An error says nothing about an earlier attempt.
-                if forward.may_be_executed() && reply.starts_with(b"-") {
+                if reply.starts_with(b"-") && forward.stays_unknown_after(&reply) {
                     return self.fail(&forward, Failure::Unknown);
                 }
                 self.leave(&forward, Reply::Bytes(reply));

@@ -210,10 +210,11 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
     });
     let is_split = matches!(attempt, Err(Halt::Refuse(CommandError::CrossSlot)));
     let has_failed = is_split || failures(context.dispatcher) > failed_count;
+    let error = attempt.as_ref().map_or(&[][..], |replies| &replies.bytes);
+    let is_unknown = has_failed && forward.stays_unknown_after(error);
     match attempt {
         Ok(_) if context.dispatcher.held_replies.len() > held_count => Returned::Detached,
-        // An error says nothing about an earlier attempt.
-        _ if has_failed && forward.may_be_executed() => Returned::Failed(Failure::Unknown),
+        _ if is_unknown => Returned::Failed(Failure::Unknown),
         Ok(replies)
             if replies.is_empty()
                 && !matches!(

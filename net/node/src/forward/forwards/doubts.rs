@@ -67,6 +67,13 @@ impl Forward {
         self.id == Some(CommandId::RECEIPT) && matches!(self.destination.form, ReplyForm::Part(_))
     }
 
+    /// Whether an error leaves the outcome of an earlier attempt open. A write that is not safe to repeat is only sent again
+    /// once that attempt is cancelled, so its own errors are results like any other.
+    pub(crate) fn stays_unknown_after(&self, error: &[u8]) -> bool {
+        let is_result = error.starts_with(b"-ERR ") || error.starts_with(b"-WRONGTYPE ");
+        self.may_be_executed() && (self.is_idempotent || !is_result)
+    }
+
     fn name(&self) -> Name {
         (self.destination.connection, self.destination.target)
     }

@@ -504,7 +504,11 @@ fn only_the_primary_that_got_a_write_can_say_that_nobody_has_read_it() {
         forwards.leave(&inquiry.expect("it is kept"), no_receipt);
         forwards.resolve_doubts(Time(100));
         let write = &forwards.take_waiting()[0];
-        assert_eq!(write.may_be_executed(), has_failed_over);
+        assert_eq!(
+            write.stays_unknown_after(b"-OOM no room\r\n"),
+            has_failed_over
+        );
+        assert!(!write.stays_unknown_after(b"-ERR no such key\r\n"));
     }
 }
 
