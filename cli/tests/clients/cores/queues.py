@@ -197,10 +197,10 @@ def save_and_delmatch_end_beside_long_commands(context):
 def a_core_sleeps_while_its_batches_wait(context):
     with context.serve(shards=4, dispatch="message") as server, contextlib.ExitStack() as stack:
         links = [stack.enter_context(Connection(server.port, 30)) for _ in range(100)]
-        links[0].send(encode("EVAL", "while true do redis.call('GET', KEYS[1]) end", 1, "held"))
+        links[0].send(encode("EVAL", "while true do redis.call('GET', KEYS[1]) end", 1, "held" * 200))
         links[1].ok("DEBUG", "SLEEP", 0.2)
         for link in links[2:]:
-            link.send(encode("GET", "held") * 128)
+            link.send(encode("GET", "held" * 200) * 128)
 
         def turns():
             links[1].ok("DEBUG", "SLEEP", 1)
