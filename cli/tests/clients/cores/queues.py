@@ -67,7 +67,7 @@ def require_whole_commands(port, readers):
             equal(len(set(transact(link, [("INCR", key) for key in KEYS]))), 1, "different counts")
 
     with repeating(port, 3, change):
-        for link in readers * 400:
+        for link in readers * 500:
             equal(len(set(link.ok("MGET", *KEYS))), 1, "different values")
             require(link.ok("EXISTS", *KEYS) in (0, len(KEYS)), "EXISTS finds a part")
 

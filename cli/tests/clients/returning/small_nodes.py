@@ -71,19 +71,21 @@ def a_small_node_steps_down_for_keys_that_it_cannot_hold(context):
             write(cluster.nodes[0], [("RPUSH", "jobs", 1), ("HSET", "counts", "f", 1), ("HSET", "emptied", "f", 1)])
             small, large = leave_to_small_node(cluster)
             missing = (("DEL", f"missing:{number}") for number in range(3_000))
-            write(small, [("DEL", "jobs", *range(1_000)), *missing, ("HSET", "counts", "f", 2), ("HSET", "emptied", "f", 2), ("HDEL", "emptied", "f")])
+            write(small, [("DEL", "jobs", *range(1_000)), *missing, ("SET", "new", 1),
+                          ("HSET", "counts", "f", 2), ("HSET", "emptied", "f", 2), ("HDEL", "emptied", "f")])
             for node in large:
                 node.start()
 
             def has_all_keys(node=large[0]):
                 seen = node.call("EXISTS", *range(0, 1_000, 10), timeout=30)
                 require(not isinstance(seen, int) or seen == 0, f"{seen} deleted keys are back")
-                return node.call("DBSIZE", timeout=30) == KEYS_COUNT - 1_000 + 1
+                return node.call("DBSIZE", timeout=30) == KEYS_COUNT - 1_000 + 2
 
             wait_until(has_all_keys, 60, f"the keys are merged in {layout}", 0.002)
             cluster.wait_ready(60)
+            equal(small.call("MGET", 0, "new"), [None, b"1"], "the later writes")
             equal(small.call("EXISTS", "jobs", "emptied", *range(1_000)), 0, "deleted keys")
-            equal((small.call("HGET", "counts", "f"), small.call("DBSIZE")), (b"2", KEYS_COUNT - 1_000 + 1), f"the keys in {layout}")
+            equal((small.call("HGET", "counts", "f"), small.call("DBSIZE")), (b"2", KEYS_COUNT - 1_000 + 2), f"the keys in {layout}")
 
 
 @check(timeout=120, **ONCE)
