@@ -210,6 +210,7 @@ def a_core_sleeps_while_its_batches_wait(context):
         before = turns()
         counts = [new - old for old, new in zip(before, turns(), strict=True)]
         links[1].ok("SCRIPT", "KILL")
+        context.note(f"turns in a second: {counts}")
         require(sorted(counts)[-2] < 500, f"the cores have taken {counts} turns")
 
 

@@ -29,7 +29,10 @@ impl<B: Backend> Core<'_, B> {
 
     /// Lets the first core take a `step` of balancing, which returns whether it must be resumed soon.
     pub(super) fn balance(&mut self, step: fn(&mut Balancer) -> bool) {
-        if self.balancer.as_mut().is_some_and(step) {
+        // A long script keeps its shards for many ticks.
+        if self.balancer.as_mut().is_some_and(step)
+            && self.dispatcher.tokens().scripted_count() == 0
+        {
             self.dispatcher.wait(Wake::Memory, ConnectionId::NOBODY);
         }
     }
