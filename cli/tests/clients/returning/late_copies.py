@@ -1,5 +1,6 @@
 """The best copy wins, whenever its node returns."""
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -29,6 +30,16 @@ def bring_back(cluster, *nodes):
     for node in nodes:
         node.start()
     cluster.wait_ready()
+
+
+@contextlib.contextmanager
+def imported(context, cluster, path):
+    """A spare server with the keys of a snapshot."""
+    require(path, "no file was kept")
+    with context.serve() as spare:
+        subprocess.run([context.server, "import", path, "--node", f"127.0.0.1:{spare.port}"],
+                       capture_output=True, timeout=30, check=False)
+        yield Node(cluster, 9, spare.port)
 
 
 @check(timeout=100, **ONCE)
@@ -64,7 +75,7 @@ def a_flush_holds_against_a_late_node(context):
 
 @check(timeout=100, **ONCE)
 def a_file_with_unmerged_jobs_is_kept(context):
-    with saving_cluster(context, 3, replicas=0, eviction="noeviction") as cluster, context.serve() as spare:
+    with saving_cluster(context, 3, replicas=0, eviction="noeviction") as cluster:
         late, other, _ = by_role(cluster, "jobs")
         write(late, [("RPUSH", "jobs", "old")])
         go_on_without(cluster, late)
@@ -73,9 +84,22 @@ def a_file_with_unmerged_jobs_is_kept(context):
         equal(other.call("LRANGE", "jobs", 0, -1), [b"new"], "the queue")
         wait_until(lambda: late.log_lines("keys are lost"), 10, "the loss is logged")
         require("unmerged: 1 keys" in cluster.operator("status", node=late), "the status does not tell")
-        subprocess.run([context.server, "import", kept_file(late), "--node", f"127.0.0.1:{spare.port}"],
-                       capture_output=True, timeout=30, check=False)
-        equal(Node(cluster, 9, spare.port).call("LRANGE", "jobs", 0, -1), [b"old"], "the kept file")
+        with imported(context, cluster, kept_file(late)) as spare:
+            equal(spare.call("LRANGE", "jobs", 0, -1), [b"old"], "the kept file")
+
+
+@check(timeout=100, **ONCE)
+def unmerged_keys_that_were_only_in_memory_are_saved(context):
+    with saving_cluster(context, 3, replicas=0, eviction="noeviction", max_memory="64MiB") as cluster:
+        late, other, _ = by_role(cluster, "jobs")
+        write(late, [("RPUSH", "jobs", "old"), ("SET", "{jobs}untouched", 1)])
+        late.pause()
+        wait_until(lambda: len(other.status()["members"]) == 2, 20, "the others go on", 0.1)
+        write(other, [("RPUSH", "jobs", "new"), *(("DEL", f"{{jobs}}{number:0500}") for number in range(10_000))])
+        late.resume()
+        wait_until(lambda: late.log_lines("keys are lost"), 20, "the loss is logged")
+        with imported(context, cluster, kept_file(late)) as spare:
+            equal([spare.call("LRANGE", "jobs", 0, -1), spare.call("GET", "{jobs}untouched")], [[b"old"], b"1"], "the kept file")
 
 
 @check(timeout=100, **ONCE)

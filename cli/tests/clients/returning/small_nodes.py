@@ -134,3 +134,23 @@ def what_is_deleted_at_a_full_small_node_stays_gone(context):
         large.start()
         cluster.wait_ready(60, copies=0)
         equal([small.call("EXISTS", *keys[:100]), small.call("DBSIZE")], [0, len(keys) - 100], "deleted keys, and all")
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def a_successor_saves_the_writes_of_the_node_that_stepped_down(context):
+    with Cluster(context, 3, start=False, layout="whole", eviction="noeviction", minority="refuse") as cluster:
+        large, small, voter = cluster.nodes
+        small.flags["max_memory"], voter.flags["vote_only"] = "24MiB", True
+        start_with_snapshots(cluster)
+        keys = [f"key:{number}" for number in range(8_000)]
+        write(large, [*(("SET", key, os.urandom(4_000)) for key in keys), ("SAVE",)])
+        large.kill()
+        wait_until(lambda: cluster.owners() == [small], 20, "its replica takes over", 0.1)
+        write(small, [("DEL", *keys[:100])])
+        large.start()
+        wait_until(lambda: large.info("persistence")["rdb_saves"] != "0", 40, "the large node saves", 0.2)
+        for node in (large, small):
+            node.kill()
+        large.start()
+        wait_until(lambda: large.call("DBSIZE") == len(keys) - 100, 40, "all other keys are back", 0.2)
+        equal(large.call("EXISTS", *keys[:100]), 0, "deleted keys")

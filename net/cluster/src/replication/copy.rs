@@ -18,7 +18,7 @@ mod tests;
 use std::borrow::Cow;
 
 use super::limits::DROP_ITEMS_PER_STEP;
-use super::merge::{Gaps, Invalidations};
+use super::merge::{Gaps, Invalidations, Point};
 use super::{Address, CopyPosition, Fork, History, LogOffset, Store};
 use crate::message::Position;
 use crate::topology::CopyList;
@@ -67,6 +67,8 @@ pub(super) struct RangeCopy {
     pub(super) gaps: Gaps,
     /// The last term whose primary was asked to merge it.
     merged_in: Term,
+    /// Where it was when a merge last asked for a snapshot.
+    pub(super) backed_up_at: Point,
     /// What this node has invalidated as the primary in a branch.
     pub(super) unsaved: Option<Box<Invalidations>>,
     /// Earlier invalidations that the range's primary has not confirmed yet, the oldest first.
@@ -152,6 +154,7 @@ impl RangeCopy {
             replicas: CopyList::new(),
             gaps: Gaps::default(),
             merged_in: Term::default(),
+            backed_up_at: Point::default(),
             unsaved: None,
             discarded: Vec::new(),
         }

@@ -55,7 +55,10 @@ impl Control<'_> {
         self.announce_step_down(now);
         let all = &mut self.step_downs;
         all.heard_at.retain(|_, at| now.ms_since(*at) < SILENT_MS);
-        all.is_successor &= !all.heard_at.is_empty();
+        if all.heard_at.is_empty() && std::mem::take(&mut all.is_successor) {
+            // Its only replica may be the small node, which has no room for these writes any more.
+            _ = self.process.snapshots.request();
+        }
     }
 
     /// A large node that returns can't take over before its keys are merged, and a small primary may have no room for them.

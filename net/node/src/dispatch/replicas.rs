@@ -60,6 +60,9 @@ impl Dispatcher<'_> {
         self.compression.is_due |= shard.has_new_strings() && self.may_compress();
         let has_reports = self.worker.turn((self.own, &mut tokens), self.process, now);
         let shard = tokens.shard(self.own);
+        if shard.replication().is_some_and(Replication::awaits_backup) {
+            self.worker.back_up(shard, &self.process.snapshots, now);
+        }
         self.has_unsent_writes |= self
             .nodes
             .as_mut()

@@ -16,6 +16,7 @@ use crate::cluster::shared::Shared;
 use crate::locks::lock;
 use crate::process::Process;
 use crate::shards::token::Tokens;
+use crate::snapshots::Snapshots;
 
 /// How often a core looks for learners that are complete.
 const LEARNERS_CHECK_MS: u64 = 50;
@@ -30,6 +31,8 @@ pub(crate) struct ShardWorker {
     learners_checked_at: Time,
     /// The shard's merges and its unmerged keys, as they were last reported.
     merges: (usize, u64),
+    /// The number of the snapshot that its merges wait for.
+    backup: Option<u64>,
 }
 
 impl ShardWorker {
@@ -57,10 +60,12 @@ impl ShardWorker {
                 .cluster
                 .as_ref()
                 .is_some_and(|shared| shared.is_stepping_down.load(Ordering::Relaxed));
-            (
-                one.merges_count() + usize::from(is_awaited && one.awaits_offers()),
-                one.counts().unmerged_keys,
-            )
+            let count = if is_awaited {
+                one.unconfirmed_merges_count()
+            } else {
+                one.merges_count()
+            };
+            (count, one.counts().unmerged_keys)
         });
         if self.merges != (count, unmerged) {
             if self.merges.1 != unmerged {
@@ -71,6 +76,22 @@ impl ShardWorker {
             counters.merges.set(count as u64);
             self.merges = (count, unmerged);
         }
+    }
+
+    /// Gets the snapshot that the shard's merges wait for.
+    #[cold]
+    pub(crate) fn back_up(&mut self, shard: &mut Shard, snapshots: &Snapshots, now: Now) {
+        shard.replicate(now, |replication, _| {
+            if replication.take_backup_request() {
+                self.backup = snapshots.request().ok();
+            }
+            if self
+                .backup
+                .is_none_or(|number| snapshots.outcome(number).is_some())
+            {
+                replication.end_backup();
+            }
+        });
     }
 
     fn are_learners_due(&self, now: Now) -> bool {

@@ -8,6 +8,7 @@
 //! Each range is merged by requests of its own, one at a time. A new primary makes them begin again.
 
 mod accepted;
+mod backup;
 mod changed_keys;
 mod dropping;
 mod gaps;
@@ -49,6 +50,7 @@ pub(super) struct Merges {
     waiting: VecDeque<(Range, Subject)>,
     outgoing: BTreeMap<(Range, Subject), outgoing::Outgoing>,
     incoming: BTreeMap<(Range, Subject, NodeId), incoming::Incoming>,
+    backup: backup::Backup,
     /// Some range may need to know which keys are written.
     is_tracking: bool,
     /// The memory of the changed keys. It may be too high until they are counted again.
@@ -77,12 +79,20 @@ impl Replication {
         self.merges.waiting.len() + self.merges.outgoing.len()
     }
 
-    /// Whether a copy may still turn out to be late, when its new primary makes its offer. O(ranges).
+    /// How many merges the primaries have yet to confirm. That includes the copies that may turn out to be late when their new
+    /// primaries make their offers. O(ranges).
     #[cold]
-    pub fn awaits_offers(&self) -> bool {
-        self.copies
+    pub fn unconfirmed_merges_count(&self) -> usize {
+        let awaits_offers = self
+            .copies
             .iter()
-            .any(|copy| copy.source().is_some() && copy.may_become_late())
+            .any(|copy| copy.source().is_some() && copy.may_become_late());
+        let confirmed = self
+            .merges
+            .outgoing
+            .values()
+            .filter(|one| one.is_confirmed());
+        self.merges_count() - confirmed.count() + usize::from(awaits_offers)
     }
 
     /// Whether [`poll_merges`](Self::poll_merges) may have work.

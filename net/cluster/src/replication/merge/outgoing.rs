@@ -59,6 +59,12 @@ impl Outgoing {
         self.request.capacity()
     }
 
+    /// Whether the primary has answered its last request.
+    pub(super) fn is_confirmed(&self) -> bool {
+        matches!(self.stage, Stage::End)
+            && self.reply.is_some_and(|reply| reply.step == Step::Finish)
+    }
+
     fn make_request(
         &mut self,
         (copy, subject): (&RangeCopy, Subject),
@@ -137,6 +143,7 @@ impl Replication {
     pub(super) fn handle_reply(&mut self, header: &Header, name: (Range, Subject), reply: Reply) {
         if let Some(one) = self.merges.outgoing.get_mut(&name)
             && (one.to, one.session, one.number) == (header.from, header.session, header.number)
+            && !one.is_confirmed()
         {
             one.reply = Some(reply);
         }
@@ -150,7 +157,7 @@ impl Replication {
     ) {
         let mut all = std::mem::take(&mut self.merges.outgoing);
         all.retain(|&name, one| self.advance_merge(name, one, store, now, send));
-        // Those that only wait for replicas take no memory.
+        // Those that only wait for replicas or a snapshot take no memory.
         let mut busy_count = all
             .values()
             .filter(|one| !matches!(one.stage, Stage::End))
@@ -204,7 +211,13 @@ impl Replication {
         {
             return false;
         }
+        if subject == Subject::LateCopy && one.is_confirmed() && self.awaits_backup() {
+            return true;
+        }
         if let Some(reply) = one.reply.take() {
+            if matches!((&one.stage, reply.step), (Stage::Gaps(_), Step::Next)) {
+                self.back_up(range);
+            }
             one.unmerged_count += u64::from(reply.unmerged_count);
             (one.number, one.sends_at, one.wait_ms) = (one.number + 1, now, MERGE_RESEND_MS);
             match reply.step {

@@ -1,0 +1,47 @@
+//! A late copy that is only in memory is kept until a snapshot has it, since its merge may leave keys behind.
+
+use crate::Range;
+use crate::replication::Replication;
+
+/// The snapshot that a core's merges wait for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Backup {
+    #[default]
+    None,
+    Wanted,
+    Requested,
+}
+
+impl Replication {
+    /// The primary has accepted the late copy of a range.
+    pub(super) fn back_up(&mut self, range: Range) {
+        let copy = self.copies.get(range).expect("it is at home here");
+        if !copy.is_restored && copy.is_restorable() && copy.backed_up_at != copy.point() {
+            self.merges.backup = Backup::Wanted;
+            // One snapshot has them all.
+            self.copies
+                .iter_mut()
+                .for_each(|copy| copy.backed_up_at = copy.point());
+        }
+    }
+
+    /// Whether a snapshot must be requested now. No late copy is given up before [`end_backup`](Self::end_backup).
+    pub fn take_backup_request(&mut self) -> bool {
+        let is_wanted = self.merges.backup == Backup::Wanted;
+        if is_wanted {
+            self.merges.backup = Backup::Requested;
+        }
+        is_wanted
+    }
+
+    /// Whether such a snapshot is wanted or under way.
+    #[inline]
+    pub fn awaits_backup(&self) -> bool {
+        self.merges.backup != Backup::None
+    }
+
+    /// The snapshot is saved or has failed, or the node has none.
+    pub fn end_backup(&mut self) {
+        self.merges.backup = Backup::None;
+    }
+}
