@@ -47,8 +47,8 @@ pub(in crate::replication) struct Gaps {
     all: Vec<Gap>,
     /// Counts the changes after which followers need all parts again.
     revision: u32,
-    /// Set while the copy is about to take on another history: the last term that both have, and the new primary's parts so far.
-    offered: Option<Box<(Term, Vec<Vec<u8>>)>>,
+    /// Set while the copy is about to take on another history: the last term that both have, and the new primary's gaps so far.
+    offered: Option<Box<(Term, Self)>>,
 }
 
 /// Which parts were read.
@@ -92,13 +92,22 @@ impl Gaps {
     pub(in crate::replication) fn expect_history(&mut self, last_shared: Option<Term>) {
         self.offered = last_shared
             .filter(|&last| self.ends_after(last))
-            .map(|last| Box::new((last, Vec::new())));
+            .map(|last| Box::new((last, Self::default())));
     }
 
     pub(in crate::replication) fn adopt_history(&mut self) {
-        if let Some((last_shared, parts)) = self.offered.take().map(|offered| *offered) {
+        if let Some((last_shared, offered)) = self.offered.take().map(|offered| *offered) {
             self.truncate(last_shared);
-            parts.iter().for_each(|part| _ = self.apply(part));
+            for gap in offered.all {
+                let own = self.entry(gap.until);
+                gap.changed
+                    .iter()
+                    .for_each(|change| own.changed.insert(change));
+                // Unless its head is still to come.
+                if gap.head.after.term != gap.until {
+                    own.head = gap.head;
+                }
+            }
         }
     }
 
@@ -170,8 +179,10 @@ impl Gaps {
         &self.all[self.all.iter().position(contains).unwrap_or(self.all.len())..]
     }
 
+    /// All sets that take memory. That of the newest gap is the last.
     pub(super) fn changed_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut ChangedKeys> {
-        self.all.iter_mut().map(|gap| &mut gap.changed)
+        let offered = self.offered.iter_mut().flat_map(|one| &mut one.1.all);
+        offered.chain(&mut self.all).map(|gap| &mut gap.changed)
     }
 
     /// Lets time pass. Once a better copy has become unlikely, the changed keys are no longer worth their memory.
@@ -225,8 +236,7 @@ impl Gaps {
     /// Takes a part. Returns by how much its memory has grown.
     pub(super) fn apply(&mut self, mut part: &[u8]) -> Result<usize, MessageError> {
         if let Some(offered) = &mut self.offered {
-            offered.1.push(part.to_vec());
-            return Ok(part.len());
+            return offered.1.apply(part);
         }
         let (until, head): (Term, Option<GapHead>) = Field::read(&mut part)?;
         let gap = self.entry(until);
@@ -280,6 +290,25 @@ mod tests {
             term: Epoch(term),
             seq: Seq(seq),
         }
+    }
+
+    #[test]
+    fn offered_gaps_count_as_memory_before_they_are_adopted() {
+        let (mut primary, mut follower) = (Gaps::default(), Gaps::default());
+        let change = KeyChange::new(Scope::Key, 0, b"a");
+        primary.open(at(1, 50), true, Epoch(6));
+        primary.changed_mut().for_each(|set| set.insert(change));
+        follower.open(at(1, 20), true, Epoch(4));
+        follower.expect_history(Some(Epoch(1)));
+        let mut cursor = GapCursor::default();
+        while let Some(part) = primary.read(&mut cursor) {
+            follower.apply(&part).expect("it is valid");
+        }
+        assert!(follower.changed_mut().any(|set| set.contains(change)));
+        assert_eq!(follower.since(at(1, 21)).len(), 1);
+        follower.adopt_history();
+        assert!(follower.since(at(1, 21)).is_empty());
+        assert!(follower.since(at(1, 51))[0].changed.contains(change));
     }
 
     #[test]

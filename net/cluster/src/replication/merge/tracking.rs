@@ -108,14 +108,14 @@ impl Replication {
     pub(in crate::replication) fn count_tracking(&mut self) {
         let merges = &mut self.merges;
         (merges.is_tracking, merges.tracked_bytes) = (false, 0);
-        for copy in self.copies.iter() {
+        for copy in self.copies.iter_mut() {
             let invalidated = copy
                 .unsaved
                 .as_deref()
                 .into_iter()
                 .chain(&copy.discarded)
                 .map(|one| &one.keys);
-            let sets = copy.gaps.iter().map(|gap| &gap.changed).chain(invalidated);
+            let sets = copy.gaps.changed_mut().map(|set| &*set).chain(invalidated);
             for bytes in sets.filter_map(tracked_bytes) {
                 merges.is_tracking = true;
                 merges.tracked_bytes += bytes;
