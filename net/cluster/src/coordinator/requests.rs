@@ -250,6 +250,11 @@ impl Coordinator {
         Some(now.ms_since(self.requests.step_down_since?)).filter(|&ms| ms < STEP_DOWN_MS.end)
     }
 
+    /// This much of the time for leaving has passed before [`handle_leave`](Self::handle_leave).
+    pub fn shorten_leave(&mut self, ms: u64) {
+        self.config.leave_ms = self.config.leave_ms.saturating_sub(ms);
+    }
+
     /// This node's memory limit has changed.
     pub fn set_memory_mib(&mut self, mib: u32) {
         self.config.member.memory_mib = Some(mib);

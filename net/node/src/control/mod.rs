@@ -386,6 +386,7 @@ impl<'n> Control<'n> {
             if self.process.snapshots.will_save() {
                 self.coordinator.note_snapshots();
             }
+            self.coordinator.shorten_leave(waited_ms);
             self.coordinator.handle_leave(now);
         }
     }
