@@ -150,6 +150,11 @@ fn end(state: &mut State, result: Result<Occasion, String>, dispatcher: &Dispatc
     let id = id.filter(|_| !std::mem::take(&mut state.keeps_closing));
     state.ended_at = dispatcher.now().time;
     state.ended_count += 1;
+    dispatcher
+        .process()
+        .snapshots
+        .closing_until_ms
+        .store(0, Relaxed);
     match &result {
         Ok(_) => {
             (state.replaceable, state.is_unused) = (id, false);
