@@ -4,6 +4,7 @@ import contextlib
 import os
 import random
 import tempfile
+import tempfile
 import threading
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -57,6 +58,11 @@ def busy_cores_starve_no_command(context):
                 equal(link.ok("DBSIZE"), 48 + len(KEYS), "DBSIZE")
 
 
+def counts_by_core(http_port, name):
+    with urllib.request.urlopen(f"http://127.0.0.1:{http_port}/-/metrics") as page:
+        return [float(line.split()[-1]) for line in sorted(page) if f"{name}_total{{".encode() in line]
+
+
 def require_whole_commands(port, readers):
     """Clients change all keys together at `port`, while these connections read them."""
     def change(link, number):
@@ -96,7 +102,23 @@ def the_parts_of_each_node_are_split(context):
             pairs = [word for pair in zip(KEYS, values, strict=True) for word in pair]
             replies = pipeline(link, [("MSET", *pairs), ("MGET", *KEYS), ("DEL", *KEYS[5:]), ("EXISTS", *KEYS)])
             require(replies == [b"OK", values, len(KEYS) - 5, 5], f"wrong replies with values of {length} bytes")
+        for node in cluster.nodes:
+            require(any(counts_by_core(node.http_port, "split_commands")), f"{node} has split no command")
         cluster.verify()
+
+
+@check(timeout=120, **ONCE)
+def writes_are_split_beside_flash(context):
+    with tempfile.TemporaryDirectory() as folder, context.serve(shards=4, dispatch="message", max_memory="48MiB", flash_dir=folder,
+                                                                flash_size="256MiB") as server, Connection(server.port, 30) as link:
+        old = os.urandom(8_000)
+        for key in [*KEYS, *range(8_000)]:
+            link.ok("SET", key, old if key in KEYS else os.urandom(8_000))
+        link.ok("MSET", *(word for key in KEYS[:15] for word in (key, "new")))
+        equal(link.ok("DEL", *KEYS[15:30]), 15, "DEL")
+        equal(sum(counts_by_core(server.http_port, "split_commands")), 2, "split commands")
+        transact(link, [("APPEND", key, "!") for key in KEYS[30:]])
+        require(link.ok("MGET", *KEYS) == [b"new"] * 15 + [None] * 15 + [old + b"!"] * 10, "wrong values")
 
 
 @check(timeout=120, **ONCE)
@@ -204,8 +226,7 @@ def a_core_sleeps_while_its_batches_wait(context):
 
         def turns():
             links[1].ok("DEBUG", "SLEEP", 1)
-            with urllib.request.urlopen(f"http://127.0.0.1:{server.http_port}/-/metrics") as page:
-                return [float(line.split()[-1]) for line in sorted(page) if b"turns_total{" in line]
+            return counts_by_core(server.http_port, "turns")
 
         before = turns()
         counts = [new - old for old, new in zip(before, turns(), strict=True)]

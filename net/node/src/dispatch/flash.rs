@@ -29,7 +29,7 @@ const REDATING: [CommandId; 4] = [
 ];
 
 /// A script is taken to read the keys that it declares.
-fn needs_strings(spec: &CommandSpec, args: &[&[u8]], process: &Process) -> bool {
+pub(super) fn needs_strings(spec: &CommandSpec, args: &[&[u8]], process: &Process) -> bool {
     spec.scope == Scope::Script
         || (spec.reads_strings)(args)
         || REDATING.contains(&spec.id)

@@ -8,6 +8,7 @@ use fulmar_shard::{PREFETCH_KEYS_MAX, ShardIndex};
 use smallvec::SmallVec;
 
 use super::Dispatcher;
+use super::flash::needs_strings;
 use super::halt::{Attempt, Event};
 use crate::host::ConnectionId;
 use crate::locks::lock;
@@ -16,10 +17,9 @@ use crate::shards::split::{Decision, Split};
 use crate::shards::token::Tokens;
 
 impl<'n> Dispatcher<'n> {
-    /// Subscribers need a command's writes in order. After the commit no part can wait for flash, or be refused by a share.
+    /// Subscribers need a command's writes in order. After the commit no part can be refused by a share.
     pub(crate) fn can_split_writes(&self) -> bool {
-        self.disk.is_none()
-            && !self.process.budget.has_refusing_shares()
+        !self.process.budget.has_refusing_shares()
             && self.process.key_events.classes() == Default::default()
     }
 
@@ -109,7 +109,11 @@ impl<'n> Dispatcher<'n> {
     ) -> Attempt {
         let mut keys = SmallVec::<[Key<'_>; PREFETCH_KEYS_MAX]>::new();
         for (spec, args, key) in split.commands_of(index) {
-            if self.disk.is_some() && tokens.shard(index).cache().has_stub(&key) {
+            // A string may go to flash before the second round, which can't wait.
+            if self.disk.is_some()
+                && needs_strings(spec, &args, self.process)
+                && (split.is_write || tokens.shard(index).cache().has_stub(&key))
+            {
                 return Err(Event::Disk.into());
             }
             self.prepare_on_one((spec, &args), || spec.access(false), (index, &key), tokens)?;

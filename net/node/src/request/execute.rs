@@ -80,11 +80,16 @@ impl Client {
         }
     }
 
+    /// Whether it has settings that its shards must be told of for each command.
+    #[inline(always)]
+    pub(super) fn marks_shards(&self) -> bool {
+        self.state.tracking.is_on() || self.state.is_no_touch
+    }
+
     /// Whether another core could execute a command on its shard, since that needs nothing of this client.
     #[inline(always)]
     fn is_movable(&self, request: &Request<'_, '_>, context: &Context<'_, '_>) -> bool {
-        !self.state.tracking.is_on()
-            && !self.state.is_no_touch
+        !self.marks_shards()
             && request.chains.is_empty()
             && context.aside.is_none()
             && !self.may_take_steps(request, context)
@@ -260,8 +265,7 @@ impl Client {
     ) -> Option<(Permit, ShardMask)> {
         let (spec, dispatcher) = (request.spec, &*context.dispatcher);
         // These settings, and the order of the parts of a command, apply to the shards that are taken first.
-        let is_plain =
-            !self.state.tracking.is_on() && !self.state.is_no_touch && context.aside.is_none();
+        let is_plain = !self.marks_shards() && context.aside.is_none();
         if spec.scope != Scope::Script || !is_plain || context.tokens.shards_count() == 1 {
             return None;
         }

@@ -128,10 +128,7 @@ impl Client {
     pub(crate) fn needs_no_checks(&self, dispatcher: &Dispatcher<'_>) -> bool {
         let state = &self.state;
         dispatcher.nodes().is_none()
-            && !(self.checks.is_restricted
-                || self.transaction.is_open()
-                || state.tracking.is_on()
-                || state.is_no_touch)
+            && !(self.checks.is_restricted || self.transaction.is_open() || self.marks_shards())
             && state.write_id.is_none()
             && state.database == Database::FIRST
             && state.replying == Replying::On

@@ -12,6 +12,7 @@ pub(crate) struct Counters {
     pub(crate) sent_bytes: Counter,
     pub(crate) borrows: Counter,
     pub(crate) borrows_failed: Counter,
+    pub(crate) split_commands: Counter,
     pub(crate) messages: Counter,
     pub(crate) commands_by_message: Counter,
     pub(crate) doorbells: Counter,

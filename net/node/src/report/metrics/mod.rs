@@ -48,7 +48,7 @@ type Level<L> = Family<L, Gauge<u64, AtomicU64>>;
 type Read = fn(&CoreHandle, &Stats) -> u64;
 
 /// Counters. The text format appends `_total`.
-const TOTALS: [(&str, &str, Read); 23] = [
+const TOTALS: [(&str, &str, Read); 24] = [
     (
         "turns",
         "Iterations of the core's event loop",
@@ -89,6 +89,11 @@ const TOTALS: [(&str, &str, Read); 23] = [
         "borrows_failed",
         "Times another core's shard was busy and could not be borrowed",
         |handle, _| count(handle, |c| &c.borrows_failed),
+    ),
+    (
+        "split_commands",
+        "Commands and transactions that were executed shard by shard",
+        |handle, _| count(handle, |c| &c.split_commands),
     ),
     (
         "messages",

@@ -57,9 +57,8 @@ impl Client {
                 is_apart || spec.id == CommandId::EXEC && matches!(request.form, ReplyForm::Resp(_))
             }
         } && shards.iter().nth(1).is_some()
-            && !(self.state.tracking.is_on()
-                || self.state.is_no_touch
-                || self.mode().reads_replicas)
+            && !self.marks_shards()
+            && !self.mode().reads_replicas
             && request.chains.is_empty()
             && self.aborts_count < ABORTS_MAX
             && self.state.write_id.is_none()
@@ -170,6 +169,7 @@ impl Job for Splitting {
             client.begin(Retry::new(spec, Pending::of(&args), Event::Turn), form);
             return Ok(());
         }
+        dispatcher.counters().split_commands.add(1);
         if spec.id == CommandId::EXEC {
             dispatcher
                 .cleanups
