@@ -25,7 +25,9 @@ pub(crate) trait Job: Send {
     fn end(&mut self, _dispatcher: &mut Dispatcher<'_>) {}
 
     /// The job's memory, which counts towards the node's limit.
-    fn heap_bytes(&self) -> usize;
+    fn heap_bytes(&self) -> usize {
+        size_of_val(self)
+    }
 
     fn stage(&self) -> Stage {
         Stage::Working

@@ -42,10 +42,6 @@ impl Job for Acks {
         Ok(())
     }
 
-    fn heap_bytes(&self) -> usize {
-        size_of::<Self>()
-    }
-
     fn stage(&self) -> Stage {
         Stage::Blocked
     }

@@ -100,10 +100,6 @@ impl Job for KeyDump {
             self.answer = Some(reply);
         }
     }
-
-    fn heap_bytes(&self) -> usize {
-        size_of::<Self>()
-    }
 }
 
 impl KeyDump {

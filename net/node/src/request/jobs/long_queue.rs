@@ -10,8 +10,4 @@ impl Job for LongQueue {
     fn step(&mut self, _: &mut Client, _: ReplyForm, context: &mut Context<'_, '_>) -> Attempt {
         context.require_no_pending()
     }
-
-    fn heap_bytes(&self) -> usize {
-        0
-    }
 }

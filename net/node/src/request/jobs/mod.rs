@@ -31,8 +31,8 @@ type Begin = fn(&[&[u8]], &Client, &mut Context<'_, '_>) -> Attempt<Box<dyn Job>
 const COMMANDS: &[(CommandId, Begin)] = &[
     (CommandId::named("delmatch"), delmatch::begin),
     (key_dump::ID, key_dump::begin),
-    (CommandId::named("overview"), overview::begin_overview),
-    (CommandId::named("prefixes"), overview::begin_prefixes),
+    (CommandId::named("overview"), overview::begin),
+    (CommandId::named("prefixes"), overview::begin),
     (shares::DEL, shares::begin_del),
     (shares::LIST, shares::begin_list),
     (shares::SET, shares::begin_set),

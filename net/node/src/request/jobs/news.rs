@@ -244,8 +244,4 @@ impl Job for Announcement {
     fn handle_reply(&mut self, part: usize, _: Reply) {
         self.0.accept(part);
     }
-
-    fn heap_bytes(&self) -> usize {
-        size_of::<Self>()
-    }
 }

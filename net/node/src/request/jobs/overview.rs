@@ -28,38 +28,19 @@ pub(crate) struct Collector {
     missing_count: usize,
 }
 
-pub(super) fn begin_overview(
+pub(super) fn begin(
     args: &[&[u8]],
     client: &Client,
     context: &mut Context<'_, '_>,
 ) -> Attempt<Box<dyn Job>> {
-    Ok(Collector::new(
-        true,
-        is_local(args)?,
-        client.state.user.clone(),
-        context,
-    ))
-}
-
-pub(super) fn begin_prefixes(
-    args: &[&[u8]],
-    client: &Client,
-    context: &mut Context<'_, '_>,
-) -> Attempt<Box<dyn Job>> {
-    Ok(Collector::new(
-        false,
-        is_local(args)?,
-        client.state.user.clone(),
-        context,
-    ))
-}
-
-fn is_local(args: &[&[u8]]) -> Result<bool, CommandError> {
-    match args {
-        [_] => Ok(false),
-        [_, scope] if scope.eq_ignore_ascii_case(b"LOCAL") => Ok(true),
-        _ => Err(CommandError::Syntax),
-    }
+    let is_local = match args {
+        [_] => false,
+        [_, scope] if scope.eq_ignore_ascii_case(b"LOCAL") => true,
+        _ => return Err(CommandError::Syntax.into()),
+    };
+    let is_overview = args[0].eq_ignore_ascii_case(b"OVERVIEW");
+    let user = client.state.user.clone();
+    Ok(Collector::new(is_overview, is_local, user, context))
 }
 
 impl Collector {
@@ -132,10 +113,6 @@ impl Job for Collector {
             self.sum.add(overview);
             self.missing_count -= 1;
         }
-    }
-
-    fn heap_bytes(&self) -> usize {
-        size_of::<Self>()
     }
 }
 

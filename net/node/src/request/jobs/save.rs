@@ -74,8 +74,4 @@ impl Job for Save {
         }
         Ok(())
     }
-
-    fn heap_bytes(&self) -> usize {
-        size_of::<Self>()
-    }
 }

@@ -129,10 +129,6 @@ impl Job for Proposal {
             self.objection = Some(refusal(String::from_utf8_lossy(reason).trim_end()));
         }
     }
-
-    fn heap_bytes(&self) -> usize {
-        size_of::<Self>()
-    }
 }
 
 impl Change {
@@ -172,10 +168,6 @@ impl Job for Change {
     fn handle_reply(&mut self, part: usize, _: Reply) {
         self.told.accept(part);
     }
-
-    fn heap_bytes(&self) -> usize {
-        size_of::<Self>()
-    }
 }
 
 impl Job for List {
@@ -183,9 +175,5 @@ impl Job for List {
         let all = crate::report::shares::list(context.dispatcher.process());
         context.reply(LIST, form, |sink| reply_json(&all, sink));
         Ok(())
-    }
-
-    fn heap_bytes(&self) -> usize {
-        0
     }
 }
