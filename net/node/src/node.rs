@@ -90,7 +90,7 @@ impl Node {
     /// How often all cores have executed a command.
     pub fn calls_count(&self, id: CommandId) -> u64 {
         let cores = self.process.cores.iter();
-        cores.map(|core| core.commands.of(id).calls).sum()
+        cores.map(|core| core.commands.calls_count(id)).sum()
     }
 
     /// Its statistics, which are up to a tick old.

@@ -11,7 +11,7 @@ use fulmar_engine::Key;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{Encoder as NodeEncoder, ForwardStatus, Status};
-use fulmar_shard::PREFETCH_KEYS_MAX;
+use fulmar_shard::{PREFETCH_KEYS_MAX, Shard};
 
 use super::halt::{Event, Halt};
 use super::waits::Wake;
@@ -336,6 +336,7 @@ impl<'n> Dispatcher<'n> {
         backlog.iter().any(|batch| !waits(batch.sender))
     }
 
+    #[inline(always)]
     pub(super) fn execute_one(
         &mut self,
         request: &Request,
@@ -344,21 +345,32 @@ impl<'n> Dispatcher<'n> {
         tokens: &mut Tokens<'n>,
         replies: &mut Replies,
     ) -> Attempt {
-        let (spec, access, form) = (request.id.spec(), request.access, request.form);
+        let spec = request.id.spec();
         let call = Call {
             spec,
             argv: &Argv { args, staged: &[] },
-            form: &form,
+            form: &request.form,
             sender: Sender::OtherCore(request),
         };
         let first = match spec.has_one_key {
             true => args[1],
             false => spec.keys_in(args).next().unwrap_or_default(),
         };
-        let Err(halt) = self.execute_on_one(call, (home, &request.key(first)), tokens, replies)
-        else {
-            return Attempt::Done;
-        };
+        match self.execute_on_one(call, (home, &request.key(first)), tokens, replies) {
+            Ok(()) => Attempt::Done,
+            Err(halt) => self.handle_halt(halt, (request, args), tokens.shard(home), replies),
+        }
+    }
+
+    #[cold]
+    fn handle_halt(
+        &mut self,
+        halt: Halt,
+        (request, args): (&Request, &[&[u8]]),
+        shard: &Shard,
+        replies: &mut Replies,
+    ) -> Attempt {
+        let (spec, access, form) = (request.id.spec(), request.access, request.form);
         match halt {
             Halt::Wait(Event::Key) => {
                 self.wait(Wake::Keys, ConnectionId::NOBODY);
@@ -373,7 +385,6 @@ impl<'n> Dispatcher<'n> {
             Halt::Wait(Event::Fiber) => return Attempt::TakesLong,
             _ => {}
         }
-        let shard = tokens.shard(home);
         if (spec.keys_in(args)).any(|key| shard.is_paused(Range::of(key), access)) {
             let error = match (self.nodes().map(|nodes| nodes.shared().serving()), halt) {
                 (Some(Serving::Reads), _) => CommandError::ClusterDownReadsOnly,

@@ -448,13 +448,12 @@ impl<'n> Dispatcher<'n> {
         tokens: &mut Tokens<'n>,
         out: &mut Replies,
     ) -> Attempt {
-        let ready = self.prepare_on_one(
+        let (ready, shard) = self.prepare_on_one(
             (call.spec, call.argv.args),
             || call.access(),
             (shard, key),
             tokens,
         )?;
-        let shard = tokens.shard(shard);
         if let Some(id) = call.write_id().filter(|_| call.spec.is_write()) {
             return self.execute_with_receipt(ready, call, id, (shard, key), out);
         }

@@ -14,7 +14,7 @@ use fulmar_commands::Transaction;
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
-use fulmar_shard::{Access, ShardIndex, ShardMask};
+use fulmar_shard::{Access, Shard, ShardIndex, ShardMask};
 
 use super::Dispatcher;
 use super::halt::{Attempt, Event};
@@ -105,13 +105,13 @@ impl<'n> Dispatcher<'n> {
     /// The same for a command on one shard, which mostly tests only two flags. `key` is its first. Its write id is checked
     /// when it is [executed](Self::execute_with_receipt).
     #[inline(always)]
-    pub(super) fn prepare_on_one(
+    pub(super) fn prepare_on_one<'t>(
         &mut self,
         (spec, args): Command<'_>,
         access: impl FnOnce() -> Access,
         (index, key): (ShardIndex, &Key<'_>),
-        tokens: &mut Tokens<'n>,
-    ) -> Attempt<Ready> {
+        tokens: &'t mut Tokens<'n>,
+    ) -> Attempt<(Ready, &'t mut Shard)> {
         if self.nodes.is_some() {
             self.check_ownership(
                 spec,
@@ -121,19 +121,20 @@ impl<'n> Dispatcher<'n> {
                 tokens,
             )?;
         }
-        if tokens.shard(index).has_consumers() {
-            self.await_consumers((spec, args), (index, key), tokens)?;
-        }
-        Ok(Ready(()))
+        let shard = match tokens.shard(index).has_consumers() {
+            true => self.await_consumers((spec, args), (index, key), tokens)?,
+            false => tokens.shard(index),
+        };
+        Ok((Ready(()), shard))
     }
 
     #[inline(never)]
-    fn await_consumers(
+    fn await_consumers<'t>(
         &mut self,
         (spec, args): Command<'_>,
         (index, key): (ShardIndex, &Key<'_>),
-        tokens: &mut Tokens<'n>,
-    ) -> Attempt {
+        tokens: &'t mut Tokens<'n>,
+    ) -> Attempt<&'t mut Shard> {
         match (tokens.shard(index).may_delay(), spec.has_one_key) {
             (false, _) => {}
             (true, true) => self.await_key((index, key), false, tokens)?,
@@ -147,7 +148,7 @@ impl<'n> Dispatcher<'n> {
         if self.nodes.is_none() && spec.is_write() {
             tokens.shard(index).begin_command(self.now());
         }
-        Ok(())
+        Ok(tokens.shard(index))
     }
 
     // --- keys ---

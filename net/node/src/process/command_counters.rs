@@ -37,6 +37,10 @@ impl CommandCounters {
         }
     }
 
+    pub(crate) fn calls_count(&self, id: CommandId) -> u64 {
+        self.0[id.index()].calls.get()
+    }
+
     pub(crate) fn failed_count(&self, id: CommandId) -> u64 {
         self.0[id.index()].failed.get()
     }

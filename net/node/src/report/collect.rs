@@ -195,7 +195,7 @@ pub(crate) fn totals(process: &Process, unix_ms: i64) -> Totals {
         let calls: u64 = process
             .cores
             .iter()
-            .map(|core| core.commands.of(spec.id).calls)
+            .map(|core| core.commands.calls_count(spec.id))
             .sum();
         if calls > 0 {
             totals.counts[0] += calls;

@@ -262,16 +262,17 @@ impl Batch {
 }
 
 /// Takes the arguments of the next command off the front.
+#[inline(always)]
 fn split_args<'b>(rest: &mut &'b [u8], count: usize, args: &mut Vec<&'b [u8]>) {
     args.clear();
-    for _ in 0..count {
+    args.extend((0..count).map(|_| {
         let (length, behind) = rest
             .split_first_chunk()
             .expect("each argument was pushed behind its length");
         let (arg, behind) = behind.split_at(u32::from_le_bytes(*length) as usize);
-        args.push(arg);
         *rest = behind;
-    }
+        arg
+    }));
 }
 
 /// The shards to which a command has written much, and where that ends in their logs.

@@ -235,6 +235,7 @@ impl<'n, T> Tokens<'n, T> {
 }
 
 impl<T> Drop for Tokens<'_, T> {
+    #[inline]
     fn drop(&mut self) {
         self.release_all();
     }

@@ -129,6 +129,7 @@ impl Output {
     }
 
     /// Reserves the place of a reply, for [`fill`](Self::fill).
+    #[inline]
     pub(crate) fn reserve(&mut self) -> ReplyId {
         self.cover_blocked();
         let id = ReplyId(self.next_id);
@@ -350,6 +351,7 @@ impl Output {
         leases
     }
 
+    #[inline]
     fn cover_blocked(&mut self) {
         let length = self.blocked.bytes.len();
         if self.blocked_covered < length {

@@ -202,8 +202,10 @@ impl Replies {
     /// Appends a range of other replies. Their bytes are copied and their values moved.
     #[inline(always)]
     pub(crate) fn append_part(&mut self, from: &mut Self, range: Range<usize>) {
-        let values = from.take_values(&range);
-        self.append(&from.bytes[range], values);
+        if !from.segments.is_empty() {
+            self.add_values(self.bytes.len(), from.split_off_values(&range));
+        }
+        self.bytes.extend_from_slice(&from.bytes[range]);
     }
 
     /// Removes the replies from this position in the bytes on.
