@@ -4,7 +4,6 @@ import contextlib
 import os
 import random
 import tempfile
-import tempfile
 import threading
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor

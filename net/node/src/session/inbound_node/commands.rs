@@ -321,13 +321,13 @@ impl InboundNodeSession {
             }
             command.state = State::Waiting;
         }
-        self.client.aborts_count += command.aborts_count;
+        // It runs unsplit. Otherwise a pipeline on the same keys would advance by one command in each pass over the queue.
+        self.client.aborts_count = u8::MAX;
         let connection = std::mem::replace(&mut context.contender, command.contender);
         let state =
             (command.args).with_argv(|argv| self.attempt(&command.head, argv.args, context));
         context.contender = connection;
-        self.client.reads_at_once = false;
-        command.aborts_count = std::mem::take(&mut self.client.aborts_count);
+        (self.client.reads_at_once, self.client.aborts_count) = (false, 0);
         let Some(state) = state? else {
             return Ok(true);
         };

@@ -33,8 +33,6 @@ pub(super) struct DeferredCommand<H> {
     pub(super) looked_at: Time,
     pub(super) state: State,
     pub(super) contender: Contender,
-    /// How often it was split in vain.
-    pub(super) aborts_count: u8,
 }
 
 /// How far a command that has no answer is.
@@ -116,7 +114,6 @@ impl<H> Deferred<H> {
                 looked_at: since,
                 state,
                 contender: contender(),
-                aborts_count: 0,
             });
         }
         has_room
