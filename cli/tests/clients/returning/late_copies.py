@@ -84,6 +84,8 @@ def a_file_with_unmerged_jobs_is_kept(context):
         equal(other.call("LRANGE", "jobs", 0, -1), [b"new"], "the queue")
         wait_until(lambda: late.log_lines("keys are lost"), 10, "the loss is logged")
         require("unmerged: 1 keys" in cluster.operator("status", node=late), "the status does not tell")
+        late.kill()
+        bring_back(cluster, late)
         with imported(context, cluster, kept_file(late)) as spare:
             equal(spare.call("LRANGE", "jobs", 0, -1), [b"old"], "the kept file")
 
@@ -96,8 +98,13 @@ def unmerged_keys_that_were_only_in_memory_are_saved(context):
         late.pause()
         wait_until(lambda: len(other.status()["members"]) == 2, 20, "the others go on", 0.1)
         write(other, [("RPUSH", "jobs", "new"), *(("DEL", f"{{jobs}}{number:0500}") for number in range(10_000))])
+        obstacle = f"{late.flags['snapshot_dir']}/cache.snapshot.new"
+        os.mkdir(obstacle)
         late.resume()
-        wait_until(lambda: late.log_lines("keys are lost"), 20, "the loss is logged")
+        wait_until(lambda: late.log_lines("cannot save"), 20, "the first attempt fails")
+        late.call("DEBUG", "SLEEP", 2, timeout=30)
+        os.rmdir(obstacle)
+        wait_until(lambda: late.log_lines("keys are lost"), 30, "the loss is logged")
         with imported(context, cluster, kept_file(late)) as spare:
             equal([spare.call("LRANGE", "jobs", 0, -1), spare.call("GET", "{jobs}untouched")], [[b"old"], b"1"], "the kept file")
 

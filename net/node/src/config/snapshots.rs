@@ -42,6 +42,11 @@ impl SnapshotConfig {
     pub(crate) fn used_file(&self) -> PathBuf {
         self.directory.join("cache.snapshot.used")
     }
+
+    /// It has the id of the last snapshot that had keys which the cluster lacked.
+    pub(crate) fn kept_file(&self) -> PathBuf {
+        self.directory.join("cache.snapshot.keep")
+    }
 }
 
 #[cfg(test)]

@@ -60,12 +60,12 @@ impl Control<'_> {
             && next.format_level() < FormatLevel::MERGES
             && (was_removed || self.is_snapshot_passed_over(next))
         {
-            snapshots.keep_file();
+            snapshots.keep_file(&*self.process.host);
         }
         if let Some(bytes) = self.restart.range_bytes.take()
             && report_small_primaries(self.process, next, bytes) > 0
         {
-            snapshots.keep_file();
+            snapshots.keep_file(&*self.process.host);
         }
         if let Some((at, age_ms)) = self.restart.current_at.filter(|_| was_removed) {
             let age_max = snapshots
@@ -120,7 +120,7 @@ impl Control<'_> {
                 && !before.has_same_start(next, old.primary)
         };
         if next.is_life_of(own, self.shared.incarnation) && before.ranges().any(is_last_copy) {
-            self.process.snapshots.keep_file();
+            self.process.snapshots.keep_file(&*self.process.host);
         }
     }
 }

@@ -20,6 +20,8 @@ use crate::snapshots::Snapshots;
 
 /// How often a core looks for learners that are complete.
 const LEARNERS_CHECK_MS: u64 = 50;
+/// The pause after a failed snapshot that merges wait for.
+const BACKUP_RETRY_MS: u64 = 5_000;
 
 /// Does the work on one core's shard.
 #[derive(Default)]
@@ -29,10 +31,11 @@ pub(crate) struct ShardWorker {
     paused: Option<(Ballot, Vec<HandOver>)>,
     learners: Vec<(Range, Term)>,
     learners_checked_at: Time,
-    /// The shard's merges and its unmerged keys, as they were last reported.
+    /// The shard's merges and its reasons to keep the snapshot, as they were last reported.
     merges: (usize, u64),
     /// The number of the snapshot that its merges wait for.
     backup: Option<u64>,
+    repeats_backup_at: Option<Time>,
 }
 
 impl ShardWorker {
@@ -55,7 +58,7 @@ impl ShardWorker {
     /// To be called after each step of the merges, before a snapshot can end without the copies that they have given up.
     #[inline]
     pub(crate) fn report_merges(&mut self, shard: &Shard, process: &Process) {
-        let (count, unmerged) = shard.replication().map_or((0, 0), |one| {
+        let (count, keeps_count) = shard.replication().map_or((0, 0), |one| {
             let is_awaited = process
                 .cluster
                 .as_ref()
@@ -65,16 +68,20 @@ impl ShardWorker {
             } else {
                 one.merges_count()
             };
-            (count, one.counts().unmerged_keys)
+            (count, one.keeps_count())
         });
-        if self.merges != (count, unmerged) {
-            if self.merges.1 != unmerged {
-                process.snapshots.keep_file();
+        if self.merges != (count, keeps_count) {
+            if self.merges.1 != keeps_count {
+                process.snapshots.keep_file(&*process.host);
             }
             let counters = &process.cores[shard.index().index()].counters;
-            counters.unmerged_keys.set(unmerged);
+            counters.unmerged_keys.set(
+                shard
+                    .replication()
+                    .map_or(0, |one| one.counts().unmerged_keys),
+            );
             counters.merges.set(count as u64);
-            self.merges = (count, unmerged);
+            self.merges = (count, keeps_count);
         }
     }
 
@@ -82,14 +89,18 @@ impl ShardWorker {
     #[cold]
     pub(crate) fn back_up(&mut self, shard: &mut Shard, snapshots: &Snapshots, now: Now) {
         shard.replicate(now, |replication, _| {
-            if replication.take_backup_request() {
-                self.backup = snapshots.request().ok();
+            let now = now.cluster_time();
+            let is_due = self.repeats_backup_at.is_some_and(|at| now >= at);
+            if replication.take_backup_request() || is_due {
+                (self.backup, self.repeats_backup_at) = (snapshots.request().ok(), None);
             }
-            if self
+            if let Some(outcome) = self
                 .backup
-                .is_none_or(|number| snapshots.outcome(number).is_some())
+                .map_or(Some(Ok(())), |number| snapshots.outcome(number))
             {
-                replication.end_backup();
+                replication.end_backup(outcome.is_err());
+                self.repeats_backup_at
+                    .get_or_insert_with(|| now.plus_ms(BACKUP_RETRY_MS));
             }
         });
     }

@@ -1,6 +1,7 @@
 //! Decides at the start whether the snapshot that is there is loaded.
 
 use std::io;
+use std::path::Path;
 
 use fulmar_cluster::{NodeId, RangeSet};
 use fulmar_engine::Eviction;
@@ -21,6 +22,8 @@ pub(crate) struct Found {
     pub(super) skips_evictable: bool,
     /// Its values on flash are gone.
     pub(super) lacks_flash: bool,
+    /// An earlier process has found that it must not be replaced.
+    pub(super) is_kept: bool,
     /// The other members of its cluster are likely to load snapshots, whatever has become of this one.
     pub(crate) is_expected: bool,
     /// The ranges of which the node was last the primary.
@@ -41,6 +44,7 @@ impl Found {
             contents: None,
             skips_evictable: false,
             lacks_flash: false,
+            is_kept: false,
             is_expected: (config.snapshots.as_ref())
                 .is_some_and(|one| one.every.is_some() && !one.age_max.is_zero()),
             primaries: RangeSet::EMPTY,
@@ -65,6 +69,8 @@ impl Found {
             });
         match checked {
             Ok(contents) => {
+                found.is_kept =
+                    host.read(&snapshots.kept_file()).ok() == Some(mark_of(contents.id()));
                 (found.seeds, found.contents) = (contents.summary.seeds, Some(contents));
             }
             Err(why) => report_refusal(snapshots, &why, host),
@@ -151,10 +157,14 @@ pub(crate) fn stored_id(config: &SnapshotConfig, host: &dyn Host) -> Option<u64>
 
 /// To be called before the node serves, whether it has loaded the snapshot or not.
 pub(super) fn mark_used(config: &SnapshotConfig, host: &dyn Host) {
-    if let Some(id) = stored_id(config, host)
-        && let Err(error) = host.replace(&config.used_file(), &mark_of(id))
-    {
-        tracing::error!("cannot write {}: {error}", config.used_file().display());
+    if let Some(id) = stored_id(config, host) {
+        write_mark(&config.used_file(), id, host);
+    }
+}
+
+pub(super) fn write_mark(path: &Path, id: u64, host: &dyn Host) {
+    if let Err(error) = host.replace(path, &mark_of(id)) {
+        tracing::error!("cannot write {}: {error}", path.display());
     }
 }
 

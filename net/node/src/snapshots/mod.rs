@@ -43,6 +43,8 @@ pub(crate) struct Snapshots {
     pub(super) skips_evictable: bool,
     /// See [`Found::lacks_flash`].
     pub(super) lacks_flash: bool,
+    /// See [`Found::is_kept`].
+    pub(super) is_kept: bool,
     /// Some core may have work.
     pub(super) is_active: AtomicBool,
     /// No long command begins before this time, since a snapshot is catching up with the last ones.
@@ -128,6 +130,7 @@ impl Snapshots {
             primaries: found.primaries,
             skips_evictable: found.skips_evictable,
             lacks_flash: found.lacks_flash,
+            is_kept: found.is_kept,
             closing_until_ms: AtomicU64::new(0),
             is_active: AtomicBool::new(load.is_some()),
             is_loading: AtomicBool::new(load.is_some()),
@@ -302,11 +305,11 @@ impl Snapshots {
     }
 
     /// The snapshot may have the only copies of some keys, so no later one may replace it.
-    pub(crate) fn keep_file(&self) {
+    pub(crate) fn keep_file(&self, host: &dyn Host) {
         let mut state = lock(&self.state);
-        if state.replaceable.take().is_none() {
+        let Some(id) = state.replaceable.take() else {
             return;
-        }
+        };
         tracing::warn!(
             "this node's snapshot may have keys that the cluster lacks. {}; `fulmar import` restores them",
             found::KEPT
@@ -315,6 +318,15 @@ impl Snapshots {
             Some(attempt) if attempt.is_closed() => state.keeps_closing = true,
             Some(attempt) => attempt.file.keep_previous(),
             None => {}
+        }
+        drop(state);
+        self.mark_kept(id, host);
+    }
+
+    /// Makes that hold after a crash too. It waits for the disk, but only once for each file that is kept.
+    pub(crate) fn mark_kept(&self, id: u64, host: &dyn Host) {
+        if let Some(config) = &self.config {
+            found::write_mark(&config.kept_file(), id, host);
         }
     }
 

@@ -10,6 +10,8 @@ pub(super) enum Backup {
     None,
     Wanted,
     Requested,
+    /// Only the merges that leave keys behind wait for another attempt.
+    Failed,
 }
 
 impl Replication {
@@ -34,14 +36,24 @@ impl Replication {
         is_wanted
     }
 
-    /// Whether such a snapshot is wanted or under way.
+    /// Whether such a snapshot is wanted, under way or to be repeated.
     #[inline]
     pub fn awaits_backup(&self) -> bool {
-        self.merges.backup != Backup::None
+        self.merges.backup != Backup::None && self.merges_count() > 0
     }
 
-    /// The snapshot is saved or has failed, or the node has none.
-    pub fn end_backup(&mut self) {
-        self.merges.backup = Backup::None;
+    /// The snapshot has ended, or the node has none.
+    pub fn end_backup(&mut self, has_failed: bool) {
+        self.merges.backup = if has_failed {
+            Backup::Failed
+        } else {
+            Backup::None
+        };
+    }
+
+    /// Rises whenever the node's present snapshot must be kept. That has to be on the disk before any message is sent.
+    #[inline]
+    pub fn keeps_count(&self) -> u64 {
+        self.merges.keeps_count + self.counts.unmerged_keys
     }
 }

@@ -51,6 +51,7 @@ pub(super) struct Merges {
     outgoing: BTreeMap<(Range, Subject), outgoing::Outgoing>,
     incoming: BTreeMap<(Range, Subject, NodeId), incoming::Incoming>,
     backup: backup::Backup,
+    keeps_count: u64,
     /// Some range may need to know which keys are written.
     is_tracking: bool,
     /// The memory of the changed keys. It may be too high until they are counted again.

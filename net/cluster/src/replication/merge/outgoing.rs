@@ -1,5 +1,6 @@
 //! The side of the node that has something to merge: it sends requests, and repeats each until it is answered.
 
+use super::backup::Backup;
 use super::changed_keys::RecordCursor;
 use super::item_reader::ItemReader;
 use super::message::{Body, LateCopy, Message, Reply, Request, Step};
@@ -211,7 +212,10 @@ impl Replication {
         {
             return false;
         }
-        if subject == Subject::LateCopy && one.is_confirmed() && self.awaits_backup() {
+        if subject == Subject::LateCopy
+            && one.is_confirmed()
+            && matches!(self.merges.backup, Backup::Wanted | Backup::Requested)
+        {
             return true;
         }
         if let Some(reply) = one.reply.take() {
@@ -241,6 +245,13 @@ impl Replication {
         if one.request.is_empty() {
             let copy = self.copies.get(range).expect("it is at home here");
             one.make_request((copy, subject), self.merges.overdue_ms, store);
+        }
+        // After the end the primary takes this copy no more, so a restart would not find these keys unmerged again.
+        if matches!(one.stage, Stage::End) && one.unmerged_count > 0 && now >= one.sends_at {
+            if self.merges.backup != Backup::None {
+                return true;
+            }
+            self.merges.keeps_count += 1;
         }
         let header = Header {
             epoch: self.epoch,

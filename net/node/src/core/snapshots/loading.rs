@@ -244,7 +244,7 @@ impl Reader {
             .copies()
             .any(|copy| copy.history.written_branch(copy.seq).is_some());
         let is_whole = damage.is_none() && dropped == 0 && !is_partial && !is_provisional;
-        state.replaceable = is_whole.then(|| self.load.contents.id());
+        state.replaceable = (is_whole && !snapshots.is_kept).then(|| self.load.contents.id());
         state.stats.loaded_items = items;
         if damage.is_none() {
             state.stats.saved_unix_ms = summary.unix_ms;

@@ -146,15 +146,14 @@ fn end(state: &mut State, result: Result<Occasion, String>, dispatcher: &Dispatc
         state.stats.saved_changes_count = attempt.changes_count.load(Relaxed);
         state.saved_ranges = attempt.ranges.get().cloned().unwrap_or_default();
     }
-    let id = state.attempt.take().map(|attempt| attempt.id);
-    let id = id.filter(|_| !std::mem::take(&mut state.keeps_closing));
+    let snapshots = &dispatcher.process().snapshots;
+    let mut id = state.attempt.take().map(|attempt| attempt.id);
+    if let Some(kept) = id.take_if(|_| std::mem::take(&mut state.keeps_closing) && result.is_ok()) {
+        snapshots.mark_kept(kept, dispatcher.host());
+    }
     state.ended_at = dispatcher.now().time;
     state.ended_count += 1;
-    dispatcher
-        .process()
-        .snapshots
-        .closing_until_ms
-        .store(0, Relaxed);
+    snapshots.closing_until_ms.store(0, Relaxed);
     match &result {
         Ok(_) => {
             (state.replaceable, state.is_unused) = (id, false);
