@@ -1,10 +1,13 @@
 //! Tells the log and the status what a topology or a merge has lost.
 
 use fulmar_cluster::replication::Unsaved;
-use fulmar_cluster::{Copies, Range, Topology};
+use fulmar_cluster::{Copies, Range, Time, Topology};
 
 use super::Control;
 use crate::cluster::board::Outcome;
+
+/// A primary finds such keys range by range, and logs them no more often.
+const UNMERGED_LOG_MS: u64 = 1_000;
 
 impl Control<'_> {
     /// Logs and counts what a failover has lost, and counts what a drain has.
@@ -73,11 +76,13 @@ impl Control<'_> {
     }
 
     /// Logs the keys that merges have left behind, once they are over.
-    pub(super) fn count_unmerged(&mut self) {
+    pub(super) fn count_unmerged(&mut self, now: Time) {
         let all = self.process.total(|counters| &counters.unmerged_keys);
         if self.process.merges_count() == 0
+            && now >= self.logs_unmerged_at
             && let keys @ 1.. = all - std::mem::replace(&mut self.logged_unmerged_keys, all)
         {
+            self.logs_unmerged_at = now.plus_ms(UNMERGED_LOG_MS);
             tracing::error!(
                 keys,
                 "keys are lost: this node had them, but clients have written them since, they are too old or too large, or their database is gone"

@@ -113,6 +113,7 @@ pub(crate) struct Control<'n> {
     idle_since: Option<Time>,
     restart: Restart,
     logged_unmerged_keys: u64,
+    logs_unmerged_at: Time,
     /// The memory limit, and since when it is so.
     memory: (usize, Time),
     /// How many merges this node has yet to send, and since when.
@@ -169,6 +170,7 @@ impl<'n> Control<'n> {
             idle_since: None,
             restart: Restart::default(),
             logged_unmerged_keys: 0,
+            logs_unmerged_at: Time(0),
             memory: (process.budget.limit(), Time(0)),
             merges: (0, Time(0)),
             step_downs: step_down::StepDowns::default(),
@@ -290,7 +292,7 @@ impl<'n> Control<'n> {
         self.publish_state(now);
         self.shared.lease.renew(now);
         self.publish_status(now);
-        self.count_unmerged();
+        self.count_unmerged(now);
         self.note_members_down();
         self.greet_sentinels(now);
         if self.shared.is_starting.load(Ordering::Relaxed) && !self.has_work() {
