@@ -173,7 +173,7 @@ impl<'n> Dispatcher<'n> {
     #[inline(never)]
     pub(super) fn add_to_batch(
         &mut self,
-        call: Call<'_>,
+        &call: &Call<'_>,
         (shard, key): (ShardIndex, &Key<'_>),
         connection: ConnectionId,
         output: &mut Output,

@@ -98,6 +98,8 @@ pub(crate) const BLOCKED_BYTES_MAX: usize = 64 * 1_024;
 const HANDSHAKES_PER_TURN: u32 = 2;
 
 /// A command on data, as the core that executes it needs it.
+///
+/// Functions that are not inlined get a copy, as `&{ call }`. So the usual path can keep it in registers.
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     pub(crate) spec: &'static CommandSpec,
@@ -414,20 +416,20 @@ impl<'n> Dispatcher<'n> {
         }
         if output.avoids_batches && output.pending_count() == 0 {
             return self.execute_unbatched(
-                call,
+                &{ call },
                 (shard, key),
                 connection,
                 tokens,
                 output.replies(),
             );
         }
-        Ok(self.add_to_batch(call, (shard, key), connection, output)?)
+        Ok(self.add_to_batch(&{ call }, (shard, key), connection, output)?)
     }
 
     #[inline(never)]
     fn execute_unbatched(
         &mut self,
-        call: Call<'_>,
+        &call: &Call<'_>,
         (shard, key): (ShardIndex, &Key<'_>),
         connection: ConnectionId,
         tokens: &mut Tokens<'n>,
@@ -455,7 +457,7 @@ impl<'n> Dispatcher<'n> {
             tokens,
         )?;
         if let Some(id) = call.write_id().filter(|_| call.spec.is_write()) {
-            return self.execute_with_receipt(ready, call, id, (shard, key), out);
+            return self.execute_with_receipt(ready, &{ call }, id, (shard, key), out);
         }
         let decided;
         let form = match *call.form {
@@ -501,7 +503,7 @@ impl<'n> Dispatcher<'n> {
         );
         let (timing, start) = (self.start_timing(call), out.bytes.len());
         let outcome = match *call.form {
-            _ if self.memory.is_full => self.execute_when_full(call, chains, shards, out),
+            _ if self.memory.is_full => self.execute_when_full(&{ call }, chains, shards, out),
             ReplyForm::Resp(version) => execute(
                 call.spec,
                 call.argv,
@@ -510,7 +512,7 @@ impl<'n> Dispatcher<'n> {
                 self.now(),
                 &mut out.sink(version),
             ),
-            _ => self.execute_in_form(call, chains, shards, out),
+            _ => self.execute_in_form(&{ call }, chains, shards, out),
         };
         if shards.is_unfinished() {
             return Ok(());
@@ -523,7 +525,7 @@ impl<'n> Dispatcher<'n> {
                 out.bytes.truncate(start);
                 return Err(Event::Fiber);
             }
-            self.record(call, timing, outcome, &out.bytes[start..]);
+            self.record(&{ call }, timing, outcome, &out.bytes[start..]);
         }
         self.count(call.spec.id, outcome);
         Ok(())
@@ -533,7 +535,7 @@ impl<'n> Dispatcher<'n> {
     #[cold]
     fn execute_when_full(
         &self,
-        call: Call<'_>,
+        &call: &Call<'_>,
         chains: &mut [Option<StagedChain>],
         shards: &mut dyn ShardSet,
         out: &mut Replies,
@@ -556,13 +558,13 @@ impl<'n> Dispatcher<'n> {
             return Outcome::Failed;
         }
         let _claim = drains.then(|| budget.claim(Writes::Draining, shards));
-        self.execute_in_form(call, chains, shards, out)
+        self.execute_in_form(&call, chains, shards, out)
     }
 
     #[inline(never)]
     fn execute_in_form(
         &self,
-        call: Call<'_>,
+        &call: &Call<'_>,
         chains: &mut [Option<StagedChain>],
         shards: &mut dyn ShardSet,
         out: &mut Replies,

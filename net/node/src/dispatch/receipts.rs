@@ -80,7 +80,7 @@ impl Dispatcher<'_> {
     pub(super) fn execute_with_receipt(
         &self,
         ready: Ready,
-        call: Call<'_>,
+        &call: &Call<'_>,
         id: WriteId,
         (shard, key): (&mut Shard, &Key<'_>),
         out: &mut Replies,

@@ -53,7 +53,7 @@ impl Dispatcher<'_> {
     #[cold]
     pub(super) fn record(
         &self,
-        call: Call<'_>,
+        &call: &Call<'_>,
         timing: Option<Timing>,
         outcome: Outcome,
         reply: &[u8],

@@ -235,7 +235,6 @@ impl<'n, T> Tokens<'n, T> {
 }
 
 impl<T> Drop for Tokens<'_, T> {
-    #[inline]
     fn drop(&mut self) {
         self.release_all();
     }
