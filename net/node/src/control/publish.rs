@@ -27,7 +27,7 @@ const LEFT_INFORM_MS: u64 = 50;
 const NO_ROOM_MS: u64 = 5_000;
 const NO_ROOM: &str =
     "waiting for memory: its replicas don't fit --max-memory, and nothing may be evicted";
-const MERGING: &str = "waiting for the primaries to take the keys and invalidations that only this node has; if this lasts, they lack memory";
+const MERGING: &str = "waiting for the primaries to take the keys and invalidations that only this node has; if this lasts, they lack memory, or this node cannot save a snapshot";
 
 impl Control<'_> {
     /// Publishes the status for operators, if it has changed.
