@@ -564,6 +564,7 @@ fn encode_attributes(attributes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
+#[inline(always)]
 fn decode_attributes<'a>(kind: u8, input: &mut &'a [u8]) -> Decoded<&'a [u8]> {
     let length = match kind {
         SET_WITH_ATTRIBUTES | LANE_END_WITH_ATTRIBUTES => input.try_get_u8()?,

@@ -353,6 +353,7 @@ impl<'n> Dispatcher<'n> {
     }
 
     /// Whether something must be tried again in the next turn.
+    #[inline]
     pub(crate) fn has_work(&self) -> bool {
         self.cleanups.has_news
             || self.has_unsent_writes
@@ -452,6 +453,7 @@ impl<'n> Dispatcher<'n> {
     ) -> Attempt {
         let (ready, shard) = self.prepare_on_one(
             (call.spec, call.argv.args),
+            #[inline(always)]
             || call.access(),
             (shard, key),
             tokens,

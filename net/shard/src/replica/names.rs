@@ -96,7 +96,7 @@ impl Names {
     }
 
     /// The database and the key that a name in `range` stands for.
-    #[inline]
+    #[inline(always)]
     pub(super) fn resolve(self, range: Range, name: &[u8]) -> (Database, &[u8]) {
         if let Some([label, key @ ..]) = name.strip_prefix(&MARK)
             && self.format_level >= FormatLevel::LAYOUTS
