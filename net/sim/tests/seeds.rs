@@ -7,11 +7,13 @@ use fulmar_sim::{Bug, Excuse, Plan, run, shrink};
 
 /// `.ci/long seeds` runs more, and checks that no checker is idle.
 const SEEDS_COUNT: u64 = 10;
+/// A minority cancels an INCR that the majority has executed, and its branch ends before it can repeat that.
+const BRANCH_ENDS_SEED: u64 = 190_471_696_950_117;
 
 #[test]
 fn fixed_seeds_keep_all_promises() {
     thread::scope(|scope| {
-        for seed in 1..=SEEDS_COUNT {
+        for seed in (1..=SEEDS_COUNT).chain([BRANCH_ENDS_SEED]) {
             scope.spawn(move || {
                 let finding = run(&Plan::new(seed)).finding;
                 assert_eq!(finding, None, "shrink it with: cargo sim --seed {seed}");

@@ -150,6 +150,8 @@ pub(crate) struct Forward {
     sent_at: Time,
     /// It was routed by the topology of a minority.
     pub(crate) was_in_branch: bool,
+    /// Only a minority has said that an earlier attempt was not executed.
+    is_cancelled_in_branch: bool,
     hops: u8,
     deadline: Time,
     /// It does not expire before this either, since its node or this core was busy.
@@ -279,6 +281,7 @@ impl Forward {
             write_id: None,
             sent_at: now,
             was_in_branch: false,
+            is_cancelled_in_branch: false,
             hops: 1,
             deadline: now.plus_ms(FORWARD_MS_MAX),
             busy_until: now,

@@ -552,7 +552,12 @@ impl<'n> RemoteNodes<'n> {
                 continue;
             }
             let view = self.view.get();
-            forward.was_in_branch |= view.is_some_and(|view| view.topology().branch().is_some());
+            let is_in_branch = view.is_some_and(|view| view.topology().branch().is_some());
+            forward.was_in_branch |= is_in_branch;
+            if forward.needs_branch() && !is_in_branch {
+                self.forwards.fail(&forward, Failure::Unknown);
+                continue;
+            }
             match view
                 .zip(forward.range)
                 .map(|(view, range)| view.owner(range))

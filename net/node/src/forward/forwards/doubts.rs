@@ -26,8 +26,8 @@ type Name = (ConnectionId, Target);
 #[derive(Debug)]
 pub(super) struct Doubts {
     open: BTreeMap<Name, Doubt>,
-    /// Answers to their inquiries, and whether each is from the primary that the write was sent to.
-    answers: Vec<(Name, Reply, bool)>,
+    /// Answers to their inquiries.
+    answers: Vec<(Name, Reply)>,
     last_slot: u64,
     last_sequence: u32,
 }
@@ -72,6 +72,11 @@ impl Forward {
     pub(crate) fn stays_unknown_after(&self, error: &[u8]) -> bool {
         let is_result = error.starts_with(b"-ERR ") || error.starts_with(b"-WRONGTYPE ");
         self.may_be_executed() && (self.is_idempotent || !is_result)
+    }
+
+    /// Whether it may be repeated only while that branch lasts, since the other side may have executed it.
+    pub(crate) fn needs_branch(&self) -> bool {
+        self.is_cancelled_in_branch && !self.is_idempotent
     }
 
     fn name(&self) -> Name {
@@ -150,18 +155,13 @@ impl Forwards {
     }
 
     pub(crate) fn answer_inquiry(&mut self, inquiry: &Forward, reply: Reply) {
-        let has_same_primary = |doubt: &Doubt| {
-            !inquiry.was_in_branch
-                && (inquiry.node, inquiry.epoch_sent) == (doubt.write.node, doubt.write.epoch_sent)
-        };
-        let is_first_hand = self
-            .doubts
-            .open
-            .get(&inquiry.name())
-            .is_some_and(has_same_primary);
-        self.doubts
-            .answers
-            .push((inquiry.name(), reply, is_first_hand));
+        if let Some(Doubt { write, .. }) = self.doubts.open.get_mut(&inquiry.name()) {
+            // A primary that was replaced may have executed it, and shown it to its readers.
+            write.was_sent |= inquiry.was_in_branch
+                || (inquiry.node, inquiry.epoch_sent) != (write.node, write.epoch_sent);
+            write.is_cancelled_in_branch |= inquiry.was_in_branch;
+        }
+        self.doubts.answers.push((inquiry.name(), reply));
     }
 
     pub(crate) fn has_answered_inquiries(&self) -> bool {
@@ -172,14 +172,12 @@ impl Forwards {
     #[inline]
     pub(crate) fn resolve_doubts(&mut self, now: Time) -> bool {
         let has_answers = self.has_answered_inquiries();
-        while let Some((name, reply, is_first_hand)) = self.doubts.answers.pop() {
-            let mut doubt = self
+        while let Some((name, reply)) = self.doubts.answers.pop() {
+            let doubt = self
                 .doubts
                 .open
                 .remove(&name)
                 .expect("an inquiry is answered once");
-            // A primary that was replaced may have executed it, and shown it to its readers.
-            doubt.write.was_sent |= !is_first_hand;
             self.resolve(doubt, &reply, now);
         }
         has_answers
