@@ -10,8 +10,21 @@ use crate::tool::Ending;
 const ROUND_GAP: Duration = Duration::from_millis(20);
 /// Replicas get this long for the last writes. The primaries' snapshots have them in any case.
 const REPLICAS_WAIT: Duration = Duration::from_secs(2);
+/// Frozen nodes decide nothing, so only a change that was under way needs another attempt.
+const ATTEMPTS_COUNT: usize = 5;
 
 pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
+    for _ in 0..ATTEMPTS_COUNT {
+        if let Some(nodes) = freeze(&mut first)? {
+            return shut_down(nodes);
+        }
+    }
+    eprintln!("fulmar: the cluster keeps changing, so nothing was stopped; try again");
+    Ok(Ending::Unwell)
+}
+
+/// Pauses the writes of all members, and returns them. `None` if the topology has changed meanwhile.
+fn freeze(first: &mut Node) -> Result<Option<Vec<Node>>, NodeError> {
     let status = first.status()?;
     let connect = |member: &Member| first.another(&member.address());
     let mut nodes: Vec<Node> = status
@@ -38,10 +51,10 @@ pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
         };
         sleep(ROUND_GAP);
     }
-    if first.status()?.epoch != status.epoch {
-        eprintln!("fulmar: the cluster has changed meanwhile, so nothing was stopped; try again");
-        return Ok(Ending::Unwell);
-    }
+    Ok((first.status()?.epoch == status.epoch).then_some(nodes))
+}
+
+fn shut_down(mut nodes: Vec<Node>) -> Result<Ending, NodeError> {
     nodes
         .iter_mut()
         .try_for_each(|node| node.ask::<u64>(&["FREEZE"]).map(drop))?;

@@ -165,6 +165,23 @@ def a_node_without_its_snapshot_waits(context):
 
 
 @check(timeout=60, **ONCE)
+def a_stop_outlasts_a_change_of_the_topology(context):
+    with Cluster(context, 3, start=False) as cluster:
+        start_with_snapshots(cluster)
+        senior, _, junior = senior_first(cluster)
+        joiner = cluster.make_node()
+        joiner.flags["snapshot_dir"] = f"{joiner.directory}/snapshots"
+        junior.call("CLIENT", "PAUSE", 1_200)
+        with subprocess.Popen([context.server, "cluster", "stop", "--node", f"{senior.host}:{senior.port}"],
+                              stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as tool:
+            time.sleep(0.2)
+            joiner.start()
+            require(tool.wait(30) == 0, tool.stderr.read())
+        require([node.server.wait(30) for node in cluster.nodes[:3]] == [0, 0, 0], "wrong exit codes")
+        joiner.server.kill()
+
+
+@check(timeout=60, **ONCE)
 def a_refused_stop_pauses_nothing(context):
     """One node has no snapshots."""
     with Cluster(context, 2, start=False) as cluster:
