@@ -43,6 +43,11 @@ fn role_of(copies: &Copies, node: NodeId) -> Role {
 }
 
 impl Replication {
+    /// The epoch of the newest topology that it has handled.
+    pub fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
     /// Acts on a decided topology, or on a branch. Newer than the last one.
     ///
     /// O(ranges of this core x copies).

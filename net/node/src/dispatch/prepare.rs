@@ -287,7 +287,10 @@ impl<'n> Dispatcher<'n> {
         if is_write && matches!(spec.scope, Scope::AllShards | Scope::Script) {
             for shard in held(tokens) {
                 tokens.shard(shard).begin_command(self.now());
-                is_served &= tokens.shard(shard).can_write_all();
+                // Shards get a topology first, so ranges may have left since the command was routed.
+                let is_ahead = (tokens.shard(shard).replication())
+                    .is_some_and(|one| one.epoch() > self.epoch());
+                is_served &= tokens.shard(shard).can_write_all() && !is_ahead;
                 self.note_written(shard);
             }
         }

@@ -1,5 +1,7 @@
 //! Decides which node executes a request: this one, another, or several. Some clients are redirected instead.
 
+use std::cmp::Ordering;
+
 use fulmar_cluster::{NodeId, Range, Slot};
 use fulmar_commands::scan_cursor;
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
@@ -86,6 +88,15 @@ impl Client {
             }
             ClusterRoute::Sequential => place_cursor(args, view),
             ClusterRoute::Broadcast => match self.origin {
+                // All nodes must flush in the same epoch, or a range that moves between them is missed.
+                Origin::Node {
+                    epoch,
+                    is_local: true,
+                } if spec.is_write() => match epoch.cmp(&view.topology().epoch()) {
+                    Ordering::Less => return Err(Halt::Return(ForwardStatus::Moved)),
+                    Ordering::Equal => Place::Here,
+                    Ordering::Greater => return Err(Event::Cluster.into()),
+                },
                 Origin::Node { is_local: true, .. } => Place::Here,
                 Origin::Node { .. } => return Err(Halt::Return(ForwardStatus::Refused)),
                 _ => Place::Several,
@@ -300,7 +311,8 @@ impl Client {
         };
         spec.is_write()
             && self.is_behind(view)
-            && spec.keys_in(args).any(is_newer)
+            // A sole primary also gets writes without keys.
+            && spec.keys_in(args).chain(view.sole_owner().map(|_| &b""[..])).any(is_newer)
             && !Bug::ExecutesLateCommands.is_on()
     }
 }

@@ -609,7 +609,7 @@ impl InboundNodeSession {
                 return Err(fulmar_protocol::CommandError::TryAgain.into());
             }
             origin = Origin::Node {
-                epoch,
+                epoch: context.dispatcher.epoch(),
                 is_local: true,
             };
         }
