@@ -113,22 +113,23 @@ impl Replication {
             accepted.range,
             self.gaps_since(accepted.range, accepted.copy.point),
         );
-        let is_exact = |gap: &Gap| {
-            gap.changed
-                .wide()
-                .all(|one| !matches!(one.scope, Scope::Unknown | Scope::Swap))
+        // The gaps can't tell whether clients have written a key of such a database.
+        let is_inexact = |database| {
+            gaps.iter().flat_map(|gap| gap.changed.wide()).any(|one| {
+                one.scope == Scope::Unknown || (one.scope, one.database) == (Scope::Swap, database)
+            })
         };
-        let Some(sent) = accepted
-            .sent
-            .as_ref()
-            .filter(|_| !gaps.is_empty() && gaps.iter().all(is_exact))
-        else {
+        let Some(sent) = accepted.sent.as_ref().filter(|_| !gaps.is_empty()) else {
             return 0;
         };
         let (mut names, next) = store.names_from(range, cursor);
         let mut unmerged_count = 0;
         names.retain(|name| {
             let (database, key) = store.resolve(range, name);
+            if is_inexact(database) {
+                // A living node may have confirmed its invalidation.
+                return !accepted.copy.is_restored && is_cached(range, name, store) == Some(true);
+            }
             let change = KeyChange::new(Scope::Key, database, key);
             !sent.contains(&sent.hasher().hash_one((database, key)))
                 && !gaps.iter().any(|gap| gap.changed.contains(change))

@@ -46,6 +46,8 @@ pub(super) enum Request {
 pub(super) struct LateCopy {
     pub(super) point: Point,
     pub(super) is_complete: bool,
+    /// It is from a snapshot.
+    pub(super) is_restored: bool,
     /// It is neither from a snapshot nor from a branch. No file would keep its writes, and they win against older queues too.
     pub(super) is_live: bool,
     /// For how long it has been too old for evictable keys.
@@ -81,7 +83,7 @@ impl From<Step> for Reply {
 
 structs! {
     Message { range, subject, term, body }
-    LateCopy { point, is_complete, is_live, overdue_ms }
+    LateCopy { point, is_complete, is_restored, is_live, overdue_ms }
     Reply { step, unmerged_count }
 }
 
@@ -161,7 +163,7 @@ mod tests {
             is_live: true,
             point,
             is_complete: true,
-
+            is_restored: false,
             overdue_ms: 6,
         };
         let requests = [

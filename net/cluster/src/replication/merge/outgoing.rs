@@ -49,6 +49,7 @@ impl RangeCopy {
         LateCopy {
             point: self.late_point(),
             is_complete: self.is_complete(),
+            is_restored: self.is_restored,
             is_live: !self.is_restored && self.history.written_branch(self.seq).is_none(),
             overdue_ms: if self.is_stale() { overdue_ms } else { 0 },
         }
