@@ -21,7 +21,7 @@ use super::{Coordinator, Event, Minority};
 use crate::decision::{Change, successor};
 use crate::message::{Envelope, Message, Position};
 use crate::topology::Branch;
-use crate::{Bug, ClusterId, Epoch, Member, NodeId, Time, Topology};
+use crate::{Bug, ClusterId, Epoch, Member, NodeId, RANGES_COUNT, Time, Topology};
 
 /// What a node remembers of its branches.
 #[derive(Debug, Default)]
@@ -302,11 +302,12 @@ impl Coordinator {
             ..Change::default()
         };
         // The branch has the topology's epoch, and knows which members have restarted.
-        let mut parts = successor(&branch, &change, std::iter::empty())
-            .topology
-            .to_parts();
+        let outcome = successor(&branch, &change, std::iter::empty());
+        let mut parts = outcome.topology.to_parts();
         parts.cluster = cluster;
-        self.counters.lost_ranges += u64::from(self.branches.missing_ranges);
+        // Members of the branch may have died since it was founded.
+        let lost_ranges = self.branches.missing_ranges + outcome.lost_ranges;
+        self.counters.lost_ranges += u64::from(lost_ranges.min(RANGES_COUNT.into()));
         let adopted = Arc::new(Topology::new(parts).expect("only its name is another"));
         self.branches.adopted = Some(Adopted {
             cluster: topology.cluster(),
