@@ -7,13 +7,21 @@ use fulmar_sim::{Bug, Excuse, Plan, run, shrink};
 
 /// `.ci/long seeds` runs more, and checks that no checker is idle.
 const SEEDS_COUNT: u64 = 10;
-/// A minority cancels an INCR that the majority has executed, and its branch ends before it can repeat that.
-const BRANCH_ENDS_SEED: u64 = 190_471_696_950_117;
+const SEEDS_OF_MENDED_FAULTS: [u64; 4] = [
+    // A minority cancels an INCR that the majority has executed, and its branch ends before it can repeat that.
+    190_471_696_950_117,
+    // A range moves during FLUSHALL.
+    279_616_595_664_270,
+    // An outdated replica takes over, and swaps databases before the former primary returns.
+    279_616_595_664_327,
+    // The primary of a branch dies before a standby adopts it.
+    255_995_538_500_166,
+];
 
 #[test]
 fn fixed_seeds_keep_all_promises() {
     thread::scope(|scope| {
-        for seed in (1..=SEEDS_COUNT).chain([BRANCH_ENDS_SEED]) {
+        for seed in (1..=SEEDS_COUNT).chain(SEEDS_OF_MENDED_FAULTS) {
             scope.spawn(move || {
                 let finding = run(&Plan::new(seed)).finding;
                 assert_eq!(finding, None, "shrink it with: cargo sim --seed {seed}");

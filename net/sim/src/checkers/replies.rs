@@ -195,7 +195,8 @@ pub(crate) fn check_disconnection(
     require(
         timeline.stopped_at[machine] >= Some(opened_at)
             || is_at_replica && timeline.was_spread_since(opened_at)
-            || is_broadcast && timeline.was_standby(machine, opened_at),
+            || (is_broadcast || timeline.redirects_broadcasts[machine])
+                && timeline.was_standby(machine, opened_at),
         || format!("node {machine} runs, but has closed a connection"),
     )
 }

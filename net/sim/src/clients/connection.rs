@@ -96,7 +96,11 @@ impl Connection {
         let (mut bytes, now) = (Vec::new(), self.scene.kernel.now());
         for command in commands {
             tracing::debug!("{} <- {}", self.machine, describe(command));
-            self.is_broadcast |= command.iter().any(|word| word == b"BCAST");
+            let has = |word: &[u8]| command.iter().any(|one| one == word);
+            self.is_broadcast |= has(b"BCAST");
+            if self.is_broadcast && has(b"REDIRECT") {
+                self.scene.checkers().timeline.redirects_broadcasts[self.machine] = true;
+            }
             let start = bytes.len();
             match self.port {
                 Port::Http => http::encode(command, &mut bytes),

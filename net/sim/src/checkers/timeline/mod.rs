@@ -35,6 +35,8 @@ pub(crate) struct Timeline {
     topologies: Vec<(u64, Arc<Topology>)>,
     /// The id of each machine's node.
     pub(crate) names: [Option<NodeId>; MACHINES_MAX],
+    /// The machines at which a client has redirected its broadcasts to another connection.
+    pub(crate) redirects_broadcasts: [bool; MACHINES_MAX],
     /// When each machine's node was last killed, or was stopping.
     pub(crate) stopped_at: [Option<u64>; MACHINES_MAX],
     /// When it was last asked to leave.
@@ -71,6 +73,7 @@ impl Timeline {
             decided: None,
             topologies: Vec::new(),
             names: [None; MACHINES_MAX],
+            redirects_broadcasts: [false; MACHINES_MAX],
             stopped_at: [None; MACHINES_MAX],
             drained_at: [None; MACHINES_MAX],
             stalled: Spans::default(),
