@@ -319,7 +319,7 @@ impl Snapshots {
             Some(attempt) => attempt.file.keep_previous(),
             None => {}
         }
-        drop(state);
+        // Under the lock, so that no other core ends a merge before the mark is on the disk.
         self.mark_kept(id, host);
     }
 
