@@ -214,6 +214,10 @@ impl ChangedKeys {
             .map(|&offset| change_at(&self.records, offset))
     }
 
+    pub(super) fn extend(&mut self, other: &Self) {
+        other.iter().for_each(|change| self.insert(change));
+    }
+
     pub(super) fn insert(&mut self, change: KeyChange<'_>) {
         match change.scope {
             Scope::Key if self.is_overflowed() => {}

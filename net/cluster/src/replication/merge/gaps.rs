@@ -100,9 +100,7 @@ impl Gaps {
             self.truncate(last_shared);
             for gap in offered.all {
                 let own = self.entry(gap.until);
-                gap.changed
-                    .iter()
-                    .for_each(|change| own.changed.insert(change));
+                own.changed.extend(&gap.changed);
                 // Unless its head is still to come.
                 if gap.head.after.term != gap.until {
                     own.head = gap.head;
@@ -124,9 +122,7 @@ impl Gaps {
                 || is_inside && self.all.len() < GAPS_MAX
             {
                 let own = self.entry(gap.until);
-                gap.changed
-                    .iter()
-                    .for_each(|change| own.changed.insert(change));
+                own.changed.extend(&gap.changed);
                 if is_inside {
                     own.head = GapHead {
                         after: gap.head.after.max(after),

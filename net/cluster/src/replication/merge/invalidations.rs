@@ -55,10 +55,7 @@ impl RangeCopy {
         match self.discarded.get_mut(DISCARDED_MAX - 1) {
             _ if Bug::ForgetsInvalidations.is_on() => {}
             Some(older) => {
-                closed
-                    .keys
-                    .iter()
-                    .for_each(|change| older.keys.insert(change));
+                older.keys.extend(&closed.keys);
                 older.last = None;
             }
             None => {
