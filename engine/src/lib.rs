@@ -56,6 +56,7 @@ mod order;
 mod prefetch;
 #[doc(hidden)]
 pub mod probe;
+mod recency;
 mod shadows;
 mod shares;
 pub mod short;
@@ -79,6 +80,8 @@ pub use index::{cursor_of_range, range_of_cursor};
 pub use item::{Item, ItemValue, Parts};
 pub use key::{Database, Key, KeyHasher};
 pub use limits::{DATABASES_COUNT_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+pub use order::Arrival;
+pub use recency::{QueueState, Recency};
 pub use shadows::{Comparison, Shadows};
 pub use shares::{Share, ShareId, ShareSet, Shares, Usage};
 pub use slab::{Populate, Span};

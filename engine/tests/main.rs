@@ -5,4 +5,5 @@ mod compression;
 mod flash;
 mod memory_limit;
 mod operations;
+mod recency;
 mod shares;

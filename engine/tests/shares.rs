@@ -333,7 +333,7 @@ fn no_change_of_rules_loses_or_damages_a_protected_key() {
                 1 => cache.check_integrity(),
                 2 => cache.sweep_begin(),
                 3..5 => cache.sweep_end(),
-                5..15 => cache.sweep(100, NOW, &mut |_, _| true),
+                5..15 => cache.sweep(100, NOW, &mut |_, _, _| true),
                 15..25 => cache.tick(NOW),
                 25..35 if number.is_multiple_of(2) => {
                     std::mem::replace(&mut lease, cache.lease(&key, NOW))

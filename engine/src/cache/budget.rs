@@ -186,6 +186,7 @@ impl Cache {
             + self.leases.bytes()
             + self.field_timers.bytes()
             + self.compression.bytes
+            + self.age_demand.table_bytes
             + self
                 .flash
                 .as_ref()

@@ -18,6 +18,7 @@
 //! | `long_reads` | a large collection, read in steps |
 //! | `sweep` | all items in their order of use, read in steps |
 //! | `idle` | how long an item was not used |
+//! | `backdate` | items that keep the age that they had in another cache |
 //! | `lease` | items pinned while they are sent |
 //! | `depart` | how an item leaves, whatever the reason |
 //! | `evict` | making room: the mechanism |
@@ -29,6 +30,7 @@
 //! | `flush`, `integrity` | flush, drop_range; check_integrity |
 
 mod attributes;
+mod backdate;
 mod budget;
 mod chain;
 mod collections;
@@ -142,6 +144,7 @@ pub struct Cache {
     trees: Trees,
     long_reads: long_reads::LongReads,
     sweep: Option<Box<sweep::Sweep>>,
+    age_demand: idle::AgeDemand,
     /// The items of trees that no key has yet.
     anchors: Vec<Handle>,
     /// Tells drafts that their memory is gone.
@@ -237,6 +240,7 @@ impl Cache {
             trees: Trees::default(),
             long_reads: long_reads::LongReads::default(),
             sweep: None,
+            age_demand: idle::AgeDemand::default(),
             anchors: Vec::new(),
             flushes_count: 0,
             buffer: PackedBuffer::default(),
@@ -352,6 +356,7 @@ impl Cache {
     /// Does the periodic upkeep. To be called several times a second.
     pub fn tick(&mut self, now: Time) {
         self.lists.set_time(&mut self.slab, now);
+        self.tick_age_table(now);
         self.free_unused_dictionaries();
         self.resume_stalled();
         self.tick_shares();

@@ -4,13 +4,16 @@
 //! a changed item is visited again. So whoever applies the visits and the withdrawals in their order has exactly the
 //! swept items, and has the whole cache whenever all are swept. A read withdraws nothing.
 //!
-//! All items that are not swept are ahead of the cursors of their lists.
+//! All items that are not swept are ahead of the cursors of their lists, apart from those that were inserted by their ages.
 
+use super::idle::recency_of;
 use crate::cache::Cache;
 use crate::item::{Item, Meta, key_of};
 use crate::key::{Database, Key};
-use crate::slab::Handle;
+use crate::order::{Moment, Queues};
+use crate::slab::{Handle, Slab};
 use crate::time::Time;
+use crate::{Recency, ShareSet};
 
 /// A sweep has a bit for each so many bytes of the arena: no chunk is shorter.
 const BYTES_PER_BIT: usize = 24;
@@ -18,6 +21,8 @@ const BYTES_PER_BIT: usize = 24;
 pub const SWEEP_MEMORY_DIVISOR: usize = 8 * BYTES_PER_BIT;
 /// Bits are allocated in groups of this many words, where items are.
 const GROUP_WORDS: usize = 1_024;
+/// So many inserted items are remembered. Others are found by walking the lists again.
+const INSERTED_MAX: usize = 8_192;
 
 #[derive(Default)]
 pub(super) struct Sweep {
@@ -26,6 +31,14 @@ pub(super) struct Sweep {
     /// The keys of withdrawn items one behind the other, and the database and length of each.
     keys: Vec<u8>,
     withdrawn: Vec<(Database, usize)>,
+    inserted: Vec<Inserted>,
+    has_insertions: bool,
+}
+
+struct Inserted {
+    range: u16,
+    hash: u64,
+    since: Moment,
 }
 
 impl Sweep {
@@ -59,6 +72,18 @@ impl Sweep {
         (self.groups, self.swept_count) = (Vec::new(), 0);
     }
 
+    /// An item was put into the middle of its list, perhaps behind the cursor.
+    pub(super) fn note_insertion(&mut self, key: &Key<'_>, since: Moment) {
+        self.has_insertions = true;
+        if self.inserted.len() < INSERTED_MAX {
+            self.inserted.push(Inserted {
+                range: key.range(),
+                hash: key.hash(),
+                since,
+            });
+        }
+    }
+
     /// An item has moved to another chunk.
     pub(super) fn relocate(&mut self, from: Handle, to: Handle) {
         if self.set(from, false) {
@@ -90,7 +115,7 @@ impl Cache {
         &mut self,
         mut count_max: usize,
         now: Time,
-        visit: &mut dyn FnMut(Database, Item<'_>) -> bool,
+        visit: &mut dyn FnMut(Database, Item<'_>, Recency) -> bool,
     ) {
         let (now, len, wheel_ms) = (now.max(self.latest), self.len(), self.wheel.time_ms());
         let is_one_database = self.database_len(Database::FIRST) == len;
@@ -107,8 +132,13 @@ impl Cache {
         else {
             return;
         };
+        let fifo_shares = lists
+            .shares()
+            .filter(|&share| lists.queues(share) == Queues::Fifo)
+            .fold(ShareSet::EMPTY, ShareSet::with);
         while count_max > 0 && sweep.swept_count < len {
-            let has_passed_some = lists.walk(slab, |slab, handle| {
+            let inserted = sweep.inserted.pop();
+            let mut pass = |slab: &Slab, handle, since: Option<Moment>| {
                 count_max -= 1;
                 let item = Item::new(
                     slab,
@@ -123,13 +153,30 @@ impl Cache {
                         true => Database::FIRST,
                         false => Database::of_range(locate(item.key())).0,
                     };
-                    if database.0 < config.databases_count && !visit(database, item) {
+                    let idle_ms = since.map_or(0, |since| Moment::of(now).ms_since(since));
+                    let recency = recency_of(
+                        slab.meta(handle),
+                        fifo_shares.contains(slab.bin_of(handle).share),
+                        idle_ms,
+                    );
+                    if database.0 < config.databases_count && !visit(database, item, recency) {
                         count_max = 0;
                     }
                 }
                 count_max > 0
-            });
-            assert!(has_passed_some, "what is not swept is ahead of a cursor");
+            };
+            if let Some(Inserted { range, hash, since }) = inserted {
+                let is_it = |handle| config.hasher.hash(key_of(slab, handle)) == hash;
+                if let Some(handle) = index.find(slab, range, hash, is_it) {
+                    pass(slab, handle, Some(since));
+                }
+            } else if !lists.walk(slab, pass) {
+                assert!(
+                    std::mem::take(&mut sweep.has_insertions),
+                    "what is not swept is ahead of a cursor"
+                );
+                lists.begin_walk();
+            }
         }
     }
 

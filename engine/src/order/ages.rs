@@ -12,6 +12,10 @@
 //! Marks are made at even intervals and thinned out as they age, so that the distance between neighbours
 //! stays about a quarter of their age.
 
+mod past;
+
+pub use self::past::Arrival;
+use super::Moment;
 use crate::Time;
 use crate::item::Meta;
 use crate::order::id::{LISTS_PER_SHARE, ListId};
@@ -37,16 +41,20 @@ pub(crate) struct Idle {
 pub(super) struct Ages {
     /// Bytes of all that was used so far.
     clock: u64,
-    /// The clock when there was no item.
+    /// No item is older than this clock.
     started: u64,
     /// When the next mark is due.
     due: u64,
+    /// The same, or 0 while each use must be noted. So the common path tests only one number.
+    noted_from: u64,
+    past: past::Past,
     /// When the marks were made, oldest first: by the clock, and by that of all caches.
     made: [u64; MARKS_MAX],
     made_in_all: [u64; MARKS_MAX],
     /// The same by the time, as far as it was told.
-    made_at: [Time; MARKS_MAX],
-    now: Time,
+    made_at: [Moment; MARKS_MAX],
+    /// Later than all marks.
+    now: Moment,
     /// The common clock of all caches when it was last observed, and this cache's clock at that moment.
     reported: u64,
     reported_at: u64,
@@ -66,10 +74,12 @@ impl Ages {
             clock: 0,
             started: 0,
             due: INTERVAL_MIN,
+            noted_from: INTERVAL_MIN,
+            past: past::Past::default(),
             made: [0; MARKS_MAX],
             made_in_all: [0; MARKS_MAX],
-            made_at: [Time(0); MARKS_MAX],
-            now: Time(0),
+            made_at: [Moment::EARLIEST; MARKS_MAX],
+            now: Moment::of(Time(0)),
             reported: 0,
             reported_at: 0,
             used_at: 0,
@@ -95,19 +105,39 @@ impl Ages {
         self.clock >= self.due
     }
 
+    /// Whether the next use takes more than [`advance`](Self::advance).
+    #[inline]
+    pub(super) fn must_note_use(&self) -> bool {
+        self.clock >= self.noted_from
+    }
+
+    pub(super) fn note_all_uses(&mut self, notes_all: bool) {
+        self.noted_from = if notes_all { 0 } else { self.due };
+    }
+
+    fn set_due(&mut self, due: u64) {
+        self.due = due;
+        self.note_all_uses(self.noted_from == 0);
+    }
+
+    pub(super) fn now(&self) -> Moment {
+        self.now
+    }
+
     /// Takes the time. True if the heads are to be marked, since items were used and the last mark is old.
     pub(super) fn set_time(&mut self, now: Time) -> bool {
-        self.now = now;
+        self.now = self.now.max(Moment::of(now));
         match self.count.checked_sub(1) {
             Some(last) => {
-                self.clock > self.made[last] && now.0 >= self.made_at[last].0 + INTERVAL_MS_MAX
+                self.clock > self.made[last]
+                    && self.now.ms_since(self.made_at[last]) >= INTERVAL_MS_MAX
             }
             None => self.clock > self.started,
         }
     }
 
     /// The time of the oldest mark at an item. Neither that item nor one behind it was used since.
-    pub(super) fn unused_since(&self, list: ListId, handle: Handle) -> Option<Time> {
+    pub(super) fn unused_since(&self, list: ListId, handle: Handle) -> Option<Moment> {
         Some(
             self.made_at[self.marks[list.index()][..self.count]
                 .iter()
@@ -128,14 +158,19 @@ impl Ages {
         }
         self.made[self.count] = self.clock;
         self.made_at[self.count] = self.now;
+        self.now = self.now.next();
         self.made_in_all[self.count] = self.clock_of_all();
         for (marks, head) in self.marks.iter_mut().zip(heads) {
             marks[self.count] = head;
         }
         self.count += 1;
+        self.set_due(self.clock + self.interval(bytes));
+    }
+
+    /// The bytes between two marks, if all items take `bytes` bytes.
+    fn interval(&self, bytes: usize) -> u64 {
         let shares_count = self.marks.len().div_ceil(LISTS_PER_SHARE) as u64;
-        self.due =
-            self.clock + (bytes as u64 / MARKS_PER_TURNOVER).max(INTERVAL_MIN * shares_count);
+        (bytes as u64 / MARKS_PER_TURNOVER).max(INTERVAL_MIN * shares_count)
     }
 
     /// Moves the marks at `from` to `to`; false if there are none.
@@ -150,23 +185,52 @@ impl Ages {
         found
     }
 
-    /// When the newest mark at an item was made. The items in front of it were used later.
-    pub(super) fn last_mark_at(&self, list: ListId, handle: Handle) -> Option<u64> {
-        let marks = &self.marks[list.index()][..self.count];
-        Some(self.made[marks.iter().rposition(|&mark| mark == handle)?])
+    /// When the newest mark at an item was made. The items in front of it were used later. For no item, these are all of the list.
+    pub(super) fn last_mark_at(&self, list: ListId, handle: Handle) -> Option<Moment> {
+        let marks = self.marks.get(list.index())?;
+        Some(
+            self.made_at[marks[..self.count]
+                .iter()
+                .rposition(|&mark| mark == handle)?],
+        )
     }
 
-    /// When the oldest mark at an item was made.
-    pub(super) fn first_mark_at(&self, list: ListId, handle: Handle) -> Option<u64> {
-        let marks = &self.marks[list.index()][..self.count];
-        Some(self.made[marks.iter().position(|&mark| mark == handle)?])
+    pub(super) fn has_mark_at(&self, list: ListId, handle: Handle) -> bool {
+        // Without an early exit, this takes a few vector instructions.
+        self.marks[list.index()][..self.count]
+            .iter()
+            .fold(false, |has, &mark| has | (mark == handle))
     }
 
-    /// Finds the place for an item that was not used since `clock`. Returns the next older item, and whether the new one has got marks.
-    pub(super) fn insert(&mut self, list: ListId, handle: Handle, clock: u64) -> (Handle, bool) {
-        let first = self.made[..self.count].partition_point(|&made| made < clock);
+    /// When the next mark after this moment was made.
+    pub(super) fn mark_after(&self, moment: Moment) -> Option<Moment> {
+        self.made_at[..self.count]
+            .get(self.first_from(moment.next()))
+            .copied()
+    }
+
+    /// The number of marks before a moment.
+    fn first_from(&self, moment: Moment) -> usize {
+        self.made_at[..self.count].partition_point(|&made| made < moment)
+    }
+
+    /// Finds the place for an item that was not used `since`: as the youngest or the oldest between two marks. Returns the next older
+    /// item, and whether the new one has got marks.
+    pub(super) fn insert(
+        &mut self,
+        list: ListId,
+        handle: Handle,
+        since: Moment,
+        is_youngest: bool,
+    ) -> (Handle, bool) {
+        let first = self.first_from(since);
         let (earlier, later) = self.marks[list.index()][..self.count].split_at_mut(first);
-        let older = earlier.last().copied().unwrap_or(Handle::NONE);
+        let older = if is_youngest {
+            later.first()
+        } else {
+            earlier.last()
+        };
+        let older = older.copied().unwrap_or(Handle::NONE);
         let count = later.iter().take_while(|&&mark| mark == older).count();
         later[..count].fill(handle);
         (older, count > 0)
@@ -176,7 +240,7 @@ impl Ages {
     pub(super) fn clear(&mut self) {
         self.count = 0;
         self.started = self.clock;
-        self.due = self.clock + INTERVAL_MIN;
+        self.set_due(self.clock + INTERVAL_MIN);
     }
 
     /// A list loses its marks in the order of their age.
@@ -232,8 +296,8 @@ impl Ages {
 
     /// A lower bound of how long ago an item was used.
     pub(super) fn idle_min(&self, list: ListId, handle: Handle) -> u64 {
-        self.first_mark_at(list, handle)
-            .map_or(0, |made| self.clock - made)
+        self.unused_since(list, handle)
+            .map_or(0, |since| self.clock - self.made[self.first_from(since)])
     }
 
     /// Forgets the oldest mark if no list has it or the one after it. Otherwise forgets the mark whose
@@ -241,9 +305,10 @@ impl Ages {
     fn forget_one(&mut self) {
         let is_gone = |mark: usize| self.marks.iter().all(|marks| marks[mark].is_none());
         let forgotten = if is_gone(0) && is_gone(1) {
+            self.started = self.made[0];
             0
         } else {
-            let age = |mark: usize| (self.clock - self.made[mark]) as f64;
+            let age = |mark: usize| (self.clock - self.made[mark] + 1) as f64;
             let gap = |mark: &usize| age(mark - 1) / age(mark + 1);
             (1..self.count - 1)
                 .min_by(|a, b| gap(a).total_cmp(&gap(b)))

@@ -1,20 +1,24 @@
 //! The order in which items are evicted: lists per bin, with marks that tell how long ago their items
 //! were added or moved to the front.
 
+mod age_table;
 mod ages;
 mod cursors;
 mod id;
+mod insert;
 mod list;
+mod moment;
 mod next;
 mod pass;
 
 use ages::Ages;
+pub use ages::Arrival;
 pub(crate) use ages::Idle;
 use cursors::Cursor;
 use id::LISTS_PER_SHARE;
 pub(crate) use id::{ListId, ListKind};
 use list::List;
-pub(crate) use pass::UnusedSince;
+pub(crate) use moment::Moment;
 
 use crate::item::{Meta, Stored};
 use crate::limits::PAGE_BYTES;
@@ -52,6 +56,7 @@ pub(crate) struct Lists {
     /// One for each list during a walk.
     cursors: Vec<Cursor>,
     pass: Option<pass::Pass>,
+    table: Option<Box<age_table::AgeTable>>,
 }
 
 impl Lists {
@@ -74,6 +79,7 @@ impl Lists {
             only_queues: Some(queues),
             cursors: Vec::new(),
             pass: None,
+            table: None,
         }
     }
 
@@ -85,8 +91,7 @@ impl Lists {
             .resize(shares_count * LISTS_PER_SHARE, List::EMPTY);
         self.ages.resize(self.lists.len());
         if !self.cursors.is_empty() {
-            self.cursors
-                .resize(self.lists.len(), Cursor::at(self.clock()));
+            self.cursors.resize(self.lists.len(), Cursor::START);
         }
     }
 
@@ -168,7 +173,7 @@ impl Lists {
         handle: Handle,
         meta: Meta,
     ) {
-        if meta.has(Meta::CHAIN | Meta::MARKED) || self.ages.is_due() {
+        if meta.has(Meta::CHAIN | Meta::MARKED) || self.ages.must_note_use() {
             return self.move_to_front(slab, list, handle);
         }
         self.ages.advance(list.bin().chunk_bytes());
@@ -187,6 +192,9 @@ impl Lists {
         if slab.meta(from).has(Meta::MARKED) {
             self.move_marks(list, from, to);
         }
+        if let Some(table) = &mut self.table {
+            table.note_move(slab, from, to);
+        }
         self.lists[list.index()].replace(slab, from, to);
     }
 
@@ -195,7 +203,8 @@ impl Lists {
         self.lists.fill(List::EMPTY);
         self.ages.clear();
         self.pass = None;
-        self.cursors.fill(Cursor::at(self.ages.clock()));
+        self.cursors.fill(Cursor::START);
+        self.end_table();
     }
 
     /// How long ago the last item was added or moved to the front; `None` for an empty list.
@@ -241,8 +250,8 @@ impl Lists {
 
     #[inline(always)]
     fn tick(&mut self, slab: &mut Slab, list: ListId, handle: Handle) {
-        if self.ages.is_due() {
-            self.mark_heads(slab);
+        if self.ages.must_note_use() {
+            self.note_use(slab, handle);
         }
         let meta = slab.meta(handle);
         let segments_bytes = match meta.has(Meta::CHAIN) {
@@ -255,13 +264,30 @@ impl Lists {
         self.ages.advance(chunk_bytes.max(segments_bytes));
     }
 
+    #[cold]
+    fn note_use(&mut self, slab: &mut Slab, handle: Handle) {
+        if self.ages.is_due() {
+            self.mark_heads(slab);
+        }
+        if let Some(table) = &mut self.table {
+            table.note_use(slab, handle);
+        }
+    }
+
     pub(crate) fn set_time(&mut self, slab: &mut Slab, now: Time) {
         if self.ages.set_time(now) {
             self.mark_heads(slab);
         }
+        if self
+            .table
+            .as_mut()
+            .is_some_and(|table| table.set_time(self.ages.now()).is_none())
+        {
+            self.end_table();
+        }
     }
 
-    pub(crate) fn unused_since(&self, list: ListId, handle: Handle) -> Option<Time> {
+    pub(crate) fn unused_since(&self, list: ListId, handle: Handle) -> Option<Moment> {
         self.ages.unused_since(list, handle)
     }
 

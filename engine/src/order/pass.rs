@@ -4,19 +4,16 @@
 //! The cursor is at the next item. Like an age mark, it moves to the next older one when that leaves its place. So a pass ends, and
 //! misses the items that are used before their turn.
 
-use super::{ListId, Lists};
+use super::{ListId, Lists, Moment};
 use crate::item::Meta;
 use crate::slab::{Handle, Slab};
-
-/// The clock of the oldest mark since which an item was not used.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct UnusedSince(u64);
 
 pub(super) struct Pass {
     /// The last one is being passed.
     lists: Vec<ListId>,
     pub(super) next: Handle,
-    since: UnusedSince,
+    /// That item was not used since then.
+    since: Moment,
 }
 
 impl Lists {
@@ -35,12 +32,12 @@ impl Lists {
         self.pass = next.map(|next| Pass {
             lists,
             next,
-            since: UnusedSince(self.clock()),
+            since: self.ages.now(),
         });
     }
 
     /// `None` at the end. Not during a walk.
-    pub(crate) fn next_of_pass(&mut self, slab: &mut Slab) -> Option<(Handle, UnusedSince)> {
+    pub(crate) fn next_of_pass(&mut self, slab: &mut Slab) -> Option<(Handle, Moment)> {
         debug_assert!(self.cursors.is_empty());
         while let Some(Pass { mut lists, .. }) = self.pass.take_if(|pass| pass.next.is_none()) {
             lists.pop();
@@ -48,31 +45,17 @@ impl Lists {
         }
         let pass = self.pass.as_mut()?;
         let (list, handle) = (*pass.lists.last()?, pass.next);
-        match self.ages.first_mark_at(list, handle) {
-            Some(made) => pass.since.0 = pass.since.0.min(made),
-            None => slab.set_meta(handle, slab.meta(handle).without(Meta::MARKED)),
-        }
-        pass.next = mark(slab, slab.next(handle));
-        Some((handle, pass.since))
-    }
-
-    /// Adds an item as the oldest of those between the same two age marks. Not during a walk.
-    pub(crate) fn insert(
-        &mut self,
-        slab: &mut Slab,
-        list: ListId,
-        handle: Handle,
-        since: UnusedSince,
-    ) {
-        let (older, is_marked) = self.ages.insert(list, handle, since.0);
-        if is_marked {
-            mark(slab, handle);
-        }
-        self.lists[list.index()].insert_before(slab, older, handle);
+        let since = self
+            .ages
+            .unused_since(list, handle)
+            .map_or(pass.since, |made| made.min(pass.since));
+        (pass.next, pass.since) = (mark(slab, slab.next(handle)), since);
+        self.unmark(slab, list, handle);
+        Some((handle, since))
     }
 }
 
-fn mark(slab: &mut Slab, handle: Handle) -> Handle {
+pub(super) fn mark(slab: &mut Slab, handle: Handle) -> Handle {
     if !handle.is_none() {
         slab.set_meta(handle, slab.meta(handle).with(Meta::MARKED));
     }

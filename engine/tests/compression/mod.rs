@@ -68,7 +68,7 @@ fn a_full_cache_is_compressed_without_evictions_and_keeps_its_order() {
 
     let mut order = Vec::new();
     cache.sweep_begin();
-    cache.sweep(usize::MAX, NOW, &mut |_, item| {
+    cache.sweep(usize::MAX, NOW, &mut |_, item, _| {
         order.push(20_000 - usize::from_le_bytes(item.key().try_into().expect("a number")));
         true
     });

@@ -229,7 +229,7 @@ impl Pair {
                 cache.begin_compressing();
             }
             (23, _) => {
-                cache.sweep(choice, NOW, &mut |_, _| true);
+                cache.sweep(choice, NOW, &mut |_, _, _| true);
                 cache.advance(NOW, choice);
                 cache.tick(NOW);
             }

@@ -10,10 +10,10 @@ use crate::compression::Effort;
 use crate::item::{Meta, key_of};
 use crate::key::Key;
 use crate::limits::{COMPRESSED_BYTES, PAGE_BYTES};
-use crate::order::{ListId, ListKind, Queues, UnusedSince};
+use crate::order::{ListId, ListKind, Moment, Queues};
 use crate::slab::{Bin, Handle};
 
-/// The queue's strings take at most this fraction of the memory. They count as used when they leave it.
+/// The queue's strings take at most this fraction of the memory. They count as used when they leave it, unless they were backdated.
 const QUEUE_DIVISOR: usize = 16;
 /// It has an entry for so many bytes of memory, within these bounds.
 const BYTES_PER_ENTRY: usize = 4_096;
@@ -36,6 +36,15 @@ struct Queued {
     hash: u64,
     range: u16,
     len: u16,
+    since: Option<Moment>,
+}
+
+/// An item to look at.
+pub(super) struct Due {
+    pub(super) handle: Handle,
+    /// Without an age it goes to the head of its list.
+    pub(super) since: Option<Moment>,
+    pub(super) is_of_pass: bool,
 }
 
 struct Pass {
@@ -83,6 +92,7 @@ impl Backlog {
             hash: key.hash(),
             range: key.range(),
             len: len.try_into().expect("longer strings stay plain"),
+            since: None,
         });
     }
 
@@ -161,14 +171,41 @@ impl Cache {
             .is_some_and(|idle| idle.min < young_bytes)
     }
 
-    /// The next item to look at, with its age unless it is new. `None` need not be the end.
-    pub(super) fn next_due(&mut self, effort: Effort) -> Option<(Handle, Option<UnusedSince>)> {
-        if let Some(Queued { hash, range, .. }) = self.compression.backlog.as_mut()?.pop() {
+    /// Lets the string that was queued last keep its age. Its marked bit tells later that no use has moved it.
+    pub(in crate::cache) fn backdate_queued(
+        &mut self,
+        (key, handle): (&Key<'_>, Handle),
+        since: Moment,
+    ) {
+        let last = self
+            .compression
+            .backlog
+            .as_mut()
+            .and_then(|one| one.queue.back_mut());
+        if let Some(last) = last.filter(|last| last.hash == key.hash()) {
+            last.since = Some(since);
+            self.slab
+                .set_meta(handle, self.slab.meta(handle).with(Meta::MARKED));
+        }
+    }
+
+    /// `None` need not be the end.
+    pub(super) fn next_due(&mut self, effort: Effort) -> Option<Due> {
+        if let Some(Queued {
+            hash, range, since, ..
+        }) = self.compression.backlog.as_mut()?.pop()
+        {
             let is_it = |handle| {
                 !self.slab.meta(handle).has(Meta::ENCODED)
                     && self.config.hasher.hash(key_of(&self.slab, handle)) == hash
             };
-            return Some((self.index.find(&self.slab, range, hash, is_it)?, None));
+            let handle = self.index.find(&self.slab, range, hash, is_it)?;
+            let since = since.filter(|_| self.slab.meta(handle).has(Meta::MARKED));
+            return Some(Due {
+                handle,
+                since,
+                is_of_pass: false,
+            });
         }
         let effort_min = self.pass_effort().filter(|&least| least <= effort)?;
         let backlog = self.compression.backlog.as_mut()?;
@@ -197,8 +234,11 @@ impl Cache {
             return None;
         };
         pass.seen_count += 1;
-        (effort_min == Effort::Fast || self.slab.meta(handle).has(Meta::ENCODED))
-            .then_some((handle, Some(since)))
+        (effort_min == Effort::Fast || self.slab.meta(handle).has(Meta::ENCODED)).then_some(Due {
+            handle,
+            since: Some(since),
+            is_of_pass: true,
+        })
     }
 
     /// An edit makes a plain string of `len` out of `old`. It is not queued, since more edits are likely to follow.

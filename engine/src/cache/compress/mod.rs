@@ -11,7 +11,7 @@ mod replace;
 
 use std::sync::Arc;
 
-use self::backlog::Backlog;
+use self::backlog::{Backlog, Due};
 use self::replace::Form;
 use crate::ShareId;
 use crate::cache::Cache;
@@ -21,7 +21,6 @@ use crate::compression::{
 use crate::item::{Item, Meta, key_of};
 use crate::key::Key;
 use crate::limits::{COMPRESSED_BYTES, COMPRESSED_KEY_BYTES_MAX};
-use crate::order::UnusedSince;
 use crate::slab::Handle;
 
 /// The most items that a step looks at to find one that it can improve.
@@ -143,8 +142,8 @@ impl Cache {
             return;
         };
         for _ in 0..LOOKS_PER_STEP {
-            if let Some((handle, since)) = self.next_due(effort)
-                && self.improve((handle, since), effort, guide, &mut workspace)
+            if let Some(due) = self.next_due(effort)
+                && self.improve(due, effort, guide, &mut workspace)
             {
                 break;
             }
@@ -156,13 +155,17 @@ impl Cache {
     /// False if there was nothing to try.
     fn improve(
         &mut self,
-        (handle, since): (Handle, Option<UnusedSince>),
+        Due {
+            handle,
+            since,
+            is_of_pass,
+        }: Due,
         effort: Effort,
         guide: &mut dyn Guide,
         workspace: &mut Workspace,
     ) -> bool {
         let item = self.item(handle);
-        if !item.is_compressible() || since.is_some() && self.slab.meta(handle).has(Meta::LEASED) {
+        if !item.is_compressible() || is_of_pass && self.slab.meta(handle).has(Meta::LEASED) {
             return false;
         }
         let (old, old_bytes, len) = (item.envelope(), item.stored().len(), item.value().len());
@@ -183,7 +186,7 @@ impl Cache {
         workspace.plain.clear();
         self.item(handle).value().copy_to(&mut workspace.plain);
         let pays = target.is_some_and(|target| workspace.compress(target, effort));
-        if since.is_none() {
+        if !is_of_pass {
             let [before, after] = &mut self.compression.tried_bytes;
             *before += len as u64;
             *after += effort.as_if_fast(workspace.stored.len()).min(len) as u64;
@@ -208,7 +211,7 @@ impl Cache {
         let key = Key::new(&workspace.key, range, hash);
         if let Some(new) = self.replace_stored((&key, handle), form, since) {
             guide.note_resized(&key, self.bytes_of(&self.item(new)));
-            self.note_improved(since.is_some(), effort, len);
+            self.note_improved(is_of_pass, effort, len);
         } else {
             self.note_stalled(len);
         }

@@ -7,7 +7,7 @@ use crate::cache::chain::Source;
 use crate::compression::Envelope;
 use crate::item::{Extensions, Layout, Meta, SEGMENT_HEADER_BYTES};
 use crate::key::Key;
-use crate::order::{Queues, UnusedSince};
+use crate::order::{Moment, Queues};
 use crate::slab::Handle;
 
 #[derive(Clone, Copy)]
@@ -24,7 +24,7 @@ impl Cache {
         &mut self,
         (key, old): (&Key<'_>, Handle),
         form: Form<'_>,
-        since: Option<UnusedSince>,
+        since: Option<Moment>,
     ) -> Option<Handle> {
         let (meta, out_of_memory) = (self.slab.meta(old), self.stats.out_of_memory);
         if meta.has(Meta::LEASED) || self.slab.bin_of(old).share != self.share_of(key) {
@@ -48,7 +48,10 @@ impl Cache {
         self.count_encoded(new, 1);
         let list = self.list_of(new, meta);
         match since {
-            Some(since) => self.lists.insert(&mut self.slab, list, new, since),
+            Some(since) => {
+                self.lists.insert(&mut self.slab, list, new, since);
+                self.note_insertion(key, list, since);
+            }
             None if self.queues_of(new) == Queues::Parted => self.enlist_parted(new),
             None => self.lists.push_front(&mut self.slab, list, new),
         }

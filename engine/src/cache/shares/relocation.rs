@@ -5,7 +5,7 @@
 
 use crate::item::{Kind, Meta, key_of};
 use crate::limits::PAGE_BYTES;
-use crate::order::UnusedSince;
+use crate::order::Moment;
 use crate::slab::{Bin, Handle};
 use crate::{Cache, Database, ShareId};
 
@@ -78,7 +78,7 @@ impl Cache {
     }
 
     /// A chunk, with its age if that is known. `None` need not be the end.
-    fn next_to_check(&mut self) -> Option<(Handle, Option<UnusedSince>)> {
+    fn next_to_check(&mut self) -> Option<(Handle, Option<Moment>)> {
         self.relocation = match self.relocation.as_mut()? {
             // A sweep needs the lists to grow only at their heads.
             Relocation::Due | Relocation::InLists if self.sweep.is_some() => Some(NEW_WALK),
@@ -135,7 +135,7 @@ impl Cache {
         })
     }
 
-    fn move_stray(&mut self, stray: &Stray, since: Option<UnusedSince>) {
+    fn move_stray(&mut self, stray: &Stray, since: Option<Moment>) {
         if self.slab.meta(stray.item).has(Meta::LEASED) {
             return self.note_missed();
         }

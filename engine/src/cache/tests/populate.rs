@@ -42,11 +42,14 @@ impl Populated {
 
     /// Reserves enough bytes to leave `pages_count` pages.
     fn limit(&mut self, pages_count: usize) {
-        let reserved = self.cache.reserved_bytes as i64;
-        let more = self.cache.slab.resident_max() as i64 - pages_count as i64;
-        let reserved = usize::try_from(reserved + more * PAGE_BYTES as i64);
-        self.cache
-            .set_reserved_bytes(reserved.expect("no more pages than there are"));
+        // The first try may be one off, since pages also have entries in a table.
+        for _ in 0..2 {
+            let reserved = self.cache.reserved_bytes as i64;
+            let more = self.cache.slab.resident_max() as i64 - pages_count as i64;
+            let reserved = usize::try_from(reserved + more * PAGE_BYTES as i64);
+            self.cache
+                .set_reserved_bytes(reserved.expect("no more pages than there are"));
+        }
         assert_eq!(self.cache.slab.resident_max(), pages_count);
     }
 

@@ -273,7 +273,7 @@ impl<'s> Keyspace<'s> {
             };
             self.expect_work(steps_count * STEP_ITEMS / 8)?;
             self.pause()?;
-            let cache = &self.shards.at(shard.index()).cache;
+            let cache = &mut self.shards.at(shard.index()).cache;
             found = cache.idleness(
                 &cache.key(name).in_database(*database),
                 STEP_ITEMS,
@@ -281,7 +281,7 @@ impl<'s> Keyspace<'s> {
             );
         }
         match found {
-            Idleness::Since(time) => Ok(self.now.time.0.saturating_sub(time.0)),
+            Idleness::For(ms) => Ok(ms),
             _ => Err(CommandError::IdleTimeNotTracked),
         }
     }

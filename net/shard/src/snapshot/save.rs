@@ -139,7 +139,7 @@ impl Saver {
                 }
                 continue;
             }
-            cache.sweep(items_count, now.time, &mut |database, item| {
+            cache.sweep(items_count, now.time, &mut |database, item, _| {
                 self.write_piece(self.label(database), &item, ValueCursor::default(), now);
                 self.partial.is_none() && self.block.len() < end
             });
