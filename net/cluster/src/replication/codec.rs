@@ -5,6 +5,7 @@
 //! header:   epoch u64 | from address | to address | session u64 | number u64 | group u64
 //! address:  node u64 | core u16 | incarnation u64
 //! entry:    kind u8 | range u16 | term u64 | seq u64 | what the kind has
+//!           a recency has only its kind and a varint
 //! message:  kind u8 | what the kind has
 //! key:      length u16, bytes       value: length u32, bytes       ttl: ms u64, 0: none
 //! ```
@@ -22,7 +23,7 @@ use super::message::{
     RemoteCore, StartFrom, Tail,
 };
 use super::receipts::{Receipt, WriteId};
-use super::{Effect, ItemHead, Stamp};
+use super::{Effect, EncodedRecency, ItemHead, Stamp};
 use crate::message::{Field, MessageError, structs, write_list};
 use crate::{Epoch, Range, Seq, ShardIndex, Term};
 
@@ -58,6 +59,7 @@ const RECEIPTS_DROPPED: u8 = 29;
 const FLUSH_DATABASE: u8 = 30;
 const GAP: u8 = 31;
 const SWEEP: u8 = 32;
+const RECENCY: u8 = 33;
 
 const ACK: u8 = 1;
 const START: u8 = 2;
@@ -133,6 +135,7 @@ pub struct EntryEncoder<'a>(pub &'a mut Vec<u8>);
 impl EntrySink for EntryEncoder<'_> {
     fn entry(&mut self, entry: &Entry<'_>) {
         let out = &mut *self.0;
+        let start = out.len();
         out.put_u8(kind_of(&entry.kind));
         entry.range.write(out);
         entry.term.write(out);
@@ -216,6 +219,10 @@ impl EntrySink for EntryEncoder<'_> {
             EntryKind::EditPart { changes } => encode_tail(changes, out),
             EntryKind::Delete { key } | EntryKind::Touch { key } => encode_key(key, out),
             EntryKind::Flush { label } => out.extend(label),
+            EntryKind::Recency(recency) => {
+                out.truncate(start + 1);
+                encode_varint(recency.0, out);
+            }
             EntryKind::Receipt(receipt) => encode_receipt(receipt, out),
             EntryKind::ReceiptsDropped { age_ms } => out.put_u64_le(age_ms),
             EntryKind::Follow
@@ -272,6 +279,7 @@ const fn kind_of(kind: &EntryKind<'_>) -> u8 {
         EntryKind::Reached => REACHED,
         EntryKind::Fetched => FETCHED,
         EntryKind::Touch { .. } => TOUCH,
+        EntryKind::Recency(_) => RECENCY,
         EntryKind::Receipt(_) => RECEIPT,
         EntryKind::ReceiptsDropped { .. } => RECEIPTS_DROPPED,
     }
@@ -286,9 +294,14 @@ pub fn decode_entry(
     sink: &mut (impl EntrySink + ?Sized),
 ) -> Result<(), ReplicationError> {
     let kind = input.try_get_u8()?;
-    let range = Range::read(input)?;
-    let term = Term::read(input)?;
-    let seq = Seq::read(input)?;
+    let (range, term, seq) = match kind {
+        RECENCY => (
+            Range::from_index(0).expect("there is a first range"),
+            Epoch(0),
+            Seq(0),
+        ),
+        _ => (Range::read(input)?, Term::read(input)?, Seq::read(input)?),
+    };
     let lane = match kind {
         LANE_BEGIN..=LANE_ABORT | LANE_END_WITH_ATTRIBUTES => decode_lane(input)?,
         _ => Lane::ONLY,
@@ -380,6 +393,7 @@ pub fn decode_entry(
         GAP => give(EntryKind::Gap {
             part: decode_value(input, PART_BYTES_MAX)?,
         }),
+        RECENCY => give(EntryKind::Recency(EncodedRecency(decode_varint(input)?))),
         REACHED => give(EntryKind::Reached),
         FETCHED => give(EntryKind::Fetched),
         RECEIPT => give(EntryKind::Receipt(decode_receipt(input)?)),

@@ -2,7 +2,7 @@
 
 use super::sender::{FollowerSender, SendContext};
 use super::{Address, Control, EntrySink, Header, RemoteCore, Replication, Store, Write};
-use crate::{Epoch, Time};
+use crate::{Epoch, FormatLevel, Time};
 
 impl Replication {
     /// The cores that follow ranges of this core. The caller opens connections to them.
@@ -54,6 +54,7 @@ impl Replication {
             store,
             has_old_values: store.has_old_values(),
             has_flash: store.has_flash(),
+            has_ages: store.has_ages() && self.format_level >= FormatLevel::RECENCY,
             is_for_cut,
             limits: &self.limits,
             format_level: self.format_level,

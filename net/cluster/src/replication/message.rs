@@ -16,7 +16,7 @@
 use super::receipts::Receipt;
 use crate::{Epoch, Incarnation, NodeId, Range, Seq, ShardIndex, Term};
 
-use super::{Effect, Fork, ItemHead, Stamp};
+use super::{Effect, EncodedRecency, Fork, ItemHead, Stamp};
 
 /// A core of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -173,6 +173,8 @@ pub enum EntryKind<'a> {
     Flush { label: Option<u8> },
     /// The key was read at its primary. Positions don't cover this: if it is lost, it is not repeated.
     Touch { key: &'a [u8] },
+    /// How recently the value of the next entry was used. Its range, term and number are not sent.
+    Recency(EncodedRecency),
     /// The receipt of the write `seq`, which comes before that write.
     Receipt(Receipt<'a>),
     /// Receipts up to this age were dropped before they could be sent.

@@ -66,4 +66,6 @@ pub use restore::SavedCopy;
 pub use source::Verdict;
 pub use stamp::{Effect, Stamp};
 pub use state::{Counts, Replication, Write};
-pub use store::{Elements, ItemHead, ItemView, Piece, Pinned, StageId, Store, Wanted};
+pub use store::{
+    Elements, EncodedRecency, ItemHead, ItemView, Piece, Pinned, StageId, Store, Wanted,
+};

@@ -328,7 +328,20 @@ impl Replication {
             source.tick(&self.copies, now);
         }
         let is_emptying = self.empty_some(store);
-        is_emptying || self.sources.iter().any(Source::is_rewinding)
+        let wants_ages = (self.is_filling_others() || self.is_merging_items())
+            && self.format_level >= FormatLevel::RECENCY;
+        // The turn after the last step sends the first items.
+        let lacks_ages = wants_ages && store.lacks_ages();
+        if wants_ages {
+            store.find_ages();
+        }
+        is_emptying || lacks_ages || self.sources.iter().any(Source::is_rewinding)
+    }
+
+    /// Whether it sends full syncs, or is about to.
+    #[inline]
+    pub fn is_filling_others(&self) -> bool {
+        self.senders.iter().any(FollowerSender::wants_sync)
     }
 
     fn empty_some(&mut self, store: &mut dyn Store) -> bool {

@@ -56,6 +56,10 @@ pub struct Piece {
     pub next: u64,
 }
 
+/// How recently an item was used, in an encoding that only the [`Store`] knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EncodedRecency(pub u64);
+
 /// A place in [`Store`] where a long value is assembled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StageId(pub u32);
@@ -180,6 +184,38 @@ pub trait Store {
 
     /// Notes that a key, if it is there, was used.
     fn touch(&mut self, range: Range, key: &[u8]);
+
+    /// Takes a step towards knowing the [`recency`](Self::recency) of all items, and keeps that knowledge for some seconds.
+    fn find_ages(&mut self) {}
+
+    /// Whether more such steps are needed.
+    fn lacks_ages(&self) -> bool {
+        false
+    }
+
+    /// Whether [`recency`](Self::recency) may know something.
+    fn has_ages(&self) -> bool {
+        false
+    }
+
+    /// How recently a key was used; `None` if just now, or if that is not known.
+    fn recency(&self, _range: Range, _key: &[u8]) -> Option<EncodedRecency> {
+        None
+    }
+
+    /// Gives a key that was just stored the place in the order of eviction that it had at its sender.
+    fn backdate(&mut self, _range: Range, _key: &[u8], _recency: EncodedRecency) {}
+
+    /// Whether a long value counts as evicted at once, since it would only take the room of younger ones.
+    fn declines(
+        &mut self,
+        _range: Range,
+        _key: &[u8],
+        _head: ItemHead,
+        _recency: EncodedRecency,
+    ) -> bool {
+        false
+    }
 
     /// Number of items, of all ranges of the core.
     fn items_count(&self) -> usize;

@@ -24,6 +24,8 @@ impl FormatLevel {
     pub const MERGES: Self = Self(4);
     /// The members' memory, and members that only vote.
     pub const MEMORY: Self = Self::MERGES;
+    /// Values come with the times of their last use, and followers set the pace of full syncs.
+    pub const RECENCY: Self = Self::MERGES;
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::MERGES;
 

@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 
-use fulmar_cluster::replication::{Forgotten, Header, MergeStore, Replication, SendMerge};
+use fulmar_cluster::replication::{
+    EncodedRecency, Forgotten, Header, MergeStore, Replication, SendMerge, Store,
+};
 use fulmar_cluster::{Range, RangeSet};
 use fulmar_engine::{CollectionType, Database, probe};
 
@@ -107,6 +109,11 @@ impl Shard {
 }
 
 impl MergeStore for ShardStore<'_> {
+    fn backdate_own(&mut self, range: Range, name: &[u8], recency: EncodedRecency) {
+        self.cache.fill_age_table(0, self.time);
+        self.backdate(range, name, recency);
+    }
+
     fn resolve<'n>(&self, range: Range, name: &'n [u8]) -> (u8, &'n [u8]) {
         let (database, key) = self.names.resolve(range, name);
         (database.0, key)

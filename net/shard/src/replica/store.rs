@@ -6,9 +6,10 @@ use std::sync::Arc;
 use fulmar_cluster::Range;
 use fulmar_cluster::replication::Receipts;
 use fulmar_cluster::replication::{
-    Elements, ItemHead, ItemView, LogOffset, MergeStore, Pinned, StageId, Stamp, Store, Wanted,
+    Elements, EncodedRecency, ItemHead, ItemView, LogOffset, MergeStore, Pinned, StageId, Stamp,
+    Store, Wanted,
 };
-use fulmar_engine::{Cache, Expiry, Item, Key, KeyHasher, Time};
+use fulmar_engine::{Arrival, Cache, Expiry, Item, Key, KeyHasher, Recency, Time};
 
 use super::fetches::Wish;
 use super::names::{Labels, Names, WHOLE_DATABASES_COUNT};
@@ -24,6 +25,10 @@ use crate::{Budget, Cause, Change, Effect};
 
 /// A walk goes through a range's databases in the order of their labels. Its cursor has the label from this bit on.
 const LABEL_SHIFT: u32 = 56;
+/// The items whose ages are found in a turn.
+const AGES_PER_STEP: usize = 2_048;
+/// About the least that an element takes.
+const ELEMENT_BYTES_MIN: usize = 8;
 
 /// A shard's items at one moment.
 pub struct ShardStore<'s> {
@@ -317,6 +322,51 @@ impl Store for ShardStore<'_> {
 
     fn touch(&mut self, range: Range, key: &[u8]) {
         self.cache.touch(&self.key(range, key), self.time);
+    }
+
+    fn find_ages(&mut self) {
+        self.cache.fill_age_table(AGES_PER_STEP, self.time);
+    }
+
+    fn lacks_ages(&self) -> bool {
+        self.cache.lacks_ages()
+    }
+
+    fn has_ages(&self) -> bool {
+        self.cache.has_age_table()
+    }
+
+    fn recency(&self, range: Range, key: &[u8]) -> Option<EncodedRecency> {
+        let recency = self.cache.recency(&self.key(range, key), self.time)?;
+        (recency != Recency::idle(0)).then(|| EncodedRecency(recency.to_bits()))
+    }
+
+    fn backdate(&mut self, range: Range, key: &[u8], recency: EncodedRecency) {
+        let recency = Recency::from_bits(recency.0).after(self.late_ms);
+        self.cache.backdate(
+            &self.key(range, key),
+            recency,
+            Arrival::Unordered,
+            self.time,
+        );
+    }
+
+    fn declines(
+        &mut self,
+        range: Range,
+        key: &[u8],
+        head: ItemHead,
+        recency: EncodedRecency,
+    ) -> bool {
+        let bytes = head
+            .value_bytes
+            .max(head.elements_count.saturating_mul(ELEMENT_BYTES_MIN));
+        self.cache.declines(
+            &self.key(range, key),
+            (bytes, head.ttl_ms.is_some()),
+            Recency::from_bits(recency.0),
+            self.time,
+        )
     }
 
     fn items_count(&self) -> usize {

@@ -125,6 +125,7 @@ fn a_full_sync_of_a_busy_value_ends_and_keeps_its_pace() {
     let ms = (0..1_000).find(|&ms| {
         world.advance_ms(1);
         set_bit(&mut world, ms);
+        world.advance();
         while pass_one(&mut world) {}
         is_complete(&world)
     });

@@ -8,8 +8,8 @@ use super::dropping::is_cached;
 use super::gaps::{Gap, GapHead, Gaps, Point};
 use super::item_reader::LANE;
 use super::message::LateCopy;
-use crate::replication::ReplicationError;
 use crate::replication::source::Stages;
+use crate::replication::{EncodedRecency, ReplicationError};
 use crate::{Range, Term};
 
 /// A late copy that is being merged.
@@ -27,6 +27,8 @@ pub(super) struct Accepted {
     /// The hashes of the names that it has sent, if the range may have keys that its node has deleted.
     pub(super) sent: Option<HashSet<u64>>,
     pub(super) stages: Stages,
+    /// That of the next entry.
+    pub(super) recency: Option<EncodedRecency>,
     /// The key of the value that is arriving, as it was sent.
     pub(super) staged_key: Option<Box<[u8]>>,
 }

@@ -31,9 +31,12 @@ impl ItemReader {
         self.is_walked && self.names.is_empty()
     }
 
-    /// The next entries. There are none at the end, and while a value is read from flash.
+    /// The next entries. There are none at the end, while a value is read from flash, and until the ages are known.
     pub(super) fn read(&mut self, range: Range, store: &dyn MergeStore) -> Vec<u8> {
         let mut out = Vec::new();
+        if store.lacks_ages() {
+            return out;
+        }
         while out.len() < MERGE_STEP_BYTES && !self.is_done() {
             let Some(name) = self.names.last() else {
                 (self.names, self.cursor) = store.names_from(range, self.cursor);
@@ -53,12 +56,16 @@ impl ItemReader {
             ]
             .concat();
             let mut push = |kind: EntryKind<'_>| {
-                EntryEncoder(&mut out).entry(&Entry {
-                    range,
-                    term: Epoch(0),
-                    seq: Seq(0),
-                    kind,
-                });
+                let is_last = matches!(kind, EntryKind::Set { .. } | EntryKind::ValueEnd { .. });
+                let recency = is_last.then(|| store.recency(range, name)).flatten();
+                for kind in recency.map(EntryKind::Recency).into_iter().chain([kind]) {
+                    EntryEncoder(&mut out).entry(&Entry {
+                        range,
+                        term: Epoch(0),
+                        seq: Seq(0),
+                        kind,
+                    });
+                }
             };
             let mut begun = self.begun.take();
             store.read(range, name, &mut |item| {

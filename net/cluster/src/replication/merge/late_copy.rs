@@ -98,6 +98,7 @@ impl Replication {
             sent: needs_sweep.then(HashSet::new),
             stages: Stages::default(),
             staged_key: None,
+            recency: None,
         })
     }
 
@@ -180,7 +181,7 @@ impl Replication {
         store: &mut dyn MergeStore,
         now: Time,
     ) -> Result<(), Refusal> {
-        let range = accepted.range;
+        let (range, recency) = (accepted.range, accepted.recency.take());
         let stamp = self.last_write(range).map(|last| Stamp {
             term: last.term,
             seq: last.seq.next(),
@@ -245,8 +246,15 @@ impl Replication {
                     .end(LANE, range, (head, attributes), store, now)
                     .or(Err(Refusal::Outdated))?
             }
+            EntryKind::Recency(next) => {
+                accepted.recency = Some(next);
+                return Ok(());
+            }
             _ => return Ok(()),
         };
+        if let Some(recency) = recency {
+            store.backdate_own(range, &name, recency);
+        }
         self.begin_command();
         self.spare_other_copies();
         self.log_change(range, &name, now);

@@ -135,6 +135,17 @@ impl Replication {
         }
     }
 
+    /// Whether it is sending the items of a late copy.
+    #[inline]
+    pub(in crate::replication) fn is_merging_items(&self) -> bool {
+        !self.merges.outgoing.is_empty()
+            && self
+                .merges
+                .outgoing
+                .values()
+                .any(|one| matches!(one.stage, Stage::Items(_)))
+    }
+
     /// The copy of a range has become late between two topologies.
     #[cold]
     #[inline(never)]

@@ -33,4 +33,12 @@ pub trait MergeStore: Store {
 
     /// Deletes a key, and tells clients that it was evicted.
     fn evict(&mut self, range: Range, name: &[u8]);
+
+    /// Like [`Store::backdate`], but the key's followers get its recency too.
+    fn backdate_own(
+        &mut self,
+        range: Range,
+        name: &[u8],
+        recency: crate::replication::EncodedRecency,
+    );
 }

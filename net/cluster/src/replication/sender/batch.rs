@@ -17,6 +17,8 @@ pub(in crate::replication) struct SendContext<'a> {
     pub(in crate::replication) store: &'a dyn Store,
     pub(in crate::replication) has_old_values: bool,
     pub(in crate::replication) has_flash: bool,
+    /// Values are sent with their recency.
+    pub(in crate::replication) has_ages: bool,
     pub(in crate::replication) is_for_cut: bool,
     pub(in crate::replication) limits: &'a Limits,
     pub(in crate::replication) format_level: FormatLevel,
@@ -27,6 +29,14 @@ impl SendContext<'_> {
     /// Whether all followers understand effects, stamps and lanes.
     pub(super) fn has_effects(&self) -> bool {
         self.format_level >= FormatLevel::EFFECTS
+    }
+
+    /// The entry that goes before a key's value, unless that was just used.
+    #[inline]
+    pub(super) fn recency(&self, range: Range, key: &[u8]) -> Option<EntryKind<'static>> {
+        self.has_ages
+            .then(|| self.store.recency(range, key))?
+            .map(EntryKind::Recency)
     }
 
     /// An item's attributes, if they do. Otherwise these are only the version of a watched key.

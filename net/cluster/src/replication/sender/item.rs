@@ -46,7 +46,12 @@ impl SendContext<'_> {
         let mut sent = Sent::Whole;
         let is_there = self.store.read(range, key, &mut |item| {
             if let Some(elements) = item.elements {
-                sent = send_collection((range, term, seq), key, (item.head, elements), batch);
+                sent = send_collection(
+                    (range, term, seq),
+                    (key, self.recency(range, key)),
+                    (item.head, elements),
+                    batch,
+                );
                 return;
             }
             let ItemHead {
@@ -66,6 +71,9 @@ impl SendContext<'_> {
                     sent = Sent::Long(value_bytes);
                     return;
                 }
+            }
+            if let Some(recency) = self.recency(range, key) {
+                batch.push_marker(range, term, seq, recency);
             }
             let kind = EntryKind::Set {
                 key,
@@ -140,7 +148,7 @@ impl SendContext<'_> {
 /// Sends a collection unless it is large.
 fn send_collection(
     (range, term, seq): (Range, Term, Seq),
-    key: &[u8],
+    (key, recency): (&[u8], Option<EntryKind<'_>>),
     (head, elements): (ItemHead, &dyn Elements),
     batch: &mut Batch<'_>,
 ) -> Sent {
@@ -154,6 +162,9 @@ fn send_collection(
         .expect("it has elements")
         .bytes;
     let piece = (*piece).as_ref();
+    if let Some(recency) = recency {
+        batch.push_marker(range, term, seq, recency);
+    }
     let kind = EntryKind::SetCollection { key, head, piece };
     batch.push(range, term, seq, kind, key.len() + cost);
     Sent::Whole

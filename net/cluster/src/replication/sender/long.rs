@@ -168,7 +168,15 @@ impl SendContext<'_> {
         let mut step = Step::Gone;
         let mut send = |item: ItemView<'_>| {
             let (head, attributes) = (item.head, self.understood(item.attributes));
-            let mut push = |kind: EntryKind<'_>, bytes| batch.push(range, term, seq, kind, bytes);
+            let mut push = |kind: EntryKind<'_>, bytes| {
+                // The follower decides at the start whether it has room, and at the end where the value belongs.
+                if !matches!(kind, EntryKind::ValuePart { .. })
+                    && let Some(recency) = self.recency(range, key)
+                {
+                    batch.push_marker(range, term, seq, recency);
+                }
+                batch.push(range, term, seq, kind, bytes);
+            };
             let progress = progress.get_or_insert_with(|| {
                 push(EntryKind::ValueBegin { lane, key, head }, key.len());
                 Progress {

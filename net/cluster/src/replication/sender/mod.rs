@@ -184,6 +184,11 @@ impl FollowerSender {
         self.transfers.get_mut(key).is_some()
     }
 
+    #[inline]
+    pub(super) fn wants_sync(&self) -> bool {
+        self.wants_sync && self.is_connected
+    }
+
     /// Whether a full sync of the range at `place` runs.
     pub(super) fn is_syncing(&self, place: usize) -> bool {
         let followed = self.of_place(place);

@@ -13,9 +13,9 @@ use super::followed::Stage;
 use super::full_sync::{FullSync, Walk};
 use super::sync_permit::SyncPermit;
 use super::transfers::Origin;
-use crate::Range;
 use crate::replication::limits::READ_AHEAD_KEYS;
 use crate::replication::{EntryKind, Wanted};
+use crate::{FormatLevel, Range};
 
 impl FollowerSender {
     /// Sends more of the full sync, if this follower is being filled. Returns where that sync would go on.
@@ -27,7 +27,9 @@ impl FollowerSender {
     ) -> Option<(Range, u64, Walk)> {
         self.take_permit(context, permit, batch);
         let (core, range) = permit.holder?;
-        if core != self.core() {
+        if core != self.core()
+            || context.format_level >= FormatLevel::RECENCY && context.store.lacks_ages()
+        {
             return None;
         }
         let place = context.copies.place(range).expect("it is at home here");

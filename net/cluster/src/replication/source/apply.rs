@@ -9,7 +9,9 @@ use crate::replication::copy::RangeCopy;
 use crate::replication::limits::{DROP_ITEMS_PER_STEP, EFFECT_BYTES_MAX, FLUSH_ITEMS_PER_BATCH};
 use crate::replication::merge::swept_names;
 use crate::replication::touches::Touches;
-use crate::replication::{Effect, Entry, EntryKind, Log, LogEntry, LogKind, Stamp, Store, Tail};
+use crate::replication::{
+    Effect, EncodedRecency, Entry, EntryKind, Log, LogEntry, LogKind, Stamp, Store, Tail,
+};
 use crate::{Bug, Range, Seq, Time};
 
 /// The data that entries are applied to.
@@ -80,10 +82,12 @@ impl Source {
         entry: &Entry<'_>,
         context: &mut ApplyContext<'_>,
     ) {
+        let recency = self.recency.take();
         if self.is_broken {
             return;
         }
         match entry.kind {
+            EntryKind::Recency(next) => return self.recency = Some(next),
             EntryKind::Fetched => return self.is_fetch_answered = true,
             EntryKind::ValueAbort { lane } => return self.stages.abort(lane, context.store),
             EntryKind::EditPart { changes } => {
@@ -166,7 +170,7 @@ impl Source {
             _ => {
                 if !copy.begin_change() {
                     self.abort_stage_of(entry.range, context.store);
-                } else if self.change(entry, context).is_err() {
+                } else if self.change(entry, recency, context).is_err() {
                     self.break_session();
                 }
                 return;
@@ -181,9 +185,15 @@ impl Source {
     fn change(
         &mut self,
         entry: &Entry<'_>,
+        recency: Option<EncodedRecency>,
         context: &mut ApplyContext<'_>,
     ) -> Result<(), NotBegun> {
         let (range, now) = (entry.range, context.now);
+        let backdate = |key: &[u8], store: &mut dyn Store| {
+            if let Some(recency) = recency {
+                store.backdate(range, key, recency);
+            }
+        };
         match entry.kind {
             EntryKind::Set {
                 key,
@@ -196,11 +206,13 @@ impl Source {
                     .store
                     .set(range, key, value, ttl_ms, stamp, attributes);
                 let is_lost = !is_stored && !context.store.may_evict(range, key, ttl_ms);
+                backdate(key, context.store);
                 self.note_replaced(entry, key, is_lost, context);
             }
             EntryKind::SetCollection { key, head, piece } => {
                 let is_stored = context.store.set_collection(range, key, piece, head);
                 let is_lost = !is_stored && !context.store.may_evict(range, key, head.ttl_ms);
+                backdate(key, context.store);
                 self.note_replaced(entry, key, is_lost, context);
             }
             EntryKind::Delete { key } => {
@@ -220,6 +232,10 @@ impl Source {
             EntryKind::ValueBegin { lane, key, head } => {
                 self.stages
                     .begin(lane, range, key, head, context.store, now);
+                if recency.is_some_and(|recency| context.store.declines(range, key, head, recency))
+                {
+                    self.stages.decline(lane, context.store);
+                }
             }
             EntryKind::ValuePart { lane, bytes } => self.stages.push(lane, bytes, context.store)?,
             EntryKind::ValueEdit { lane, changes } => {
@@ -234,6 +250,7 @@ impl Source {
                 let (key, is_lost) =
                     self.stages
                         .end(lane, range, (head, attributes), context.store, now)?;
+                backdate(&key, context.store);
                 self.note_replaced(entry, &key, is_lost, context);
             }
             _ => {}

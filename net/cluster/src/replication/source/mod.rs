@@ -57,6 +57,8 @@ pub(super) struct Source {
     stages: Stages,
     /// The first parts of a long effect.
     changes: Vec<u8>,
+    /// That of the next entry.
+    recency: Option<super::EncodedRecency>,
     missing: MissingKeys,
     /// Ranges whose full sync has sent everything, but whose copies are not complete until missing values arrive.
     unended_syncs: RangeSet,
@@ -94,6 +96,7 @@ impl Source {
             refusals: Vec::new(),
             stages: Stages::default(),
             changes: Vec::new(),
+            recency: None,
             missing: MissingKeys::default(),
             unended_syncs: RangeSet::EMPTY,
             droppable: 0,

@@ -42,6 +42,16 @@ impl Stages {
         });
     }
 
+    /// Drops the parts of a lane's value as they come, as if there were no room.
+    pub(super) fn decline(&mut self, lane: Lane, store: &mut dyn Store) {
+        if let Some(place) = self.0[lane.index()]
+            .as_mut()
+            .and_then(|staged| staged.place.take())
+        {
+            store.stage_abort(place);
+        }
+    }
+
     pub(in crate::replication) fn push(
         &mut self,
         lane: Lane,
