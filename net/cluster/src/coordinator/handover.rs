@@ -112,7 +112,7 @@ impl Coordinator {
         place(topology, &is_complete, self.limits())
     }
 
-    /// Assigns missing copies to joiners that had them before. All at once: these copies need no full sync,
+    /// Assigns copies to joiners that had them before. All at once: these copies need no full sync,
     /// and a new member drops what it is not assigned. `table` has the other changes.
     pub(super) fn reuse_stale_copies(
         &self,
@@ -126,10 +126,13 @@ impl Coordinator {
         let mut is_changed = table.is_some();
         let copies = || topology.ranges().map(|(_, copies)| copies.clone());
         let mut table = table.unwrap_or_else(|| copies().collect());
-        let copies_wanted = 1 + usize::from(topology.replicas_wanted());
+        // A spread cluster gives a joiner ranges anyway, so these should be its old ones even if they have been rebuilt.
+        let copies_max = 1
+            + usize::from(topology.replicas_wanted())
+            + usize::from(topology.layout() == crate::Layout::Spread);
         for (range, copies) in Range::all().zip(&mut table) {
             for joiner in joiners.iter().filter(|joiner| !joiner.is_vote_only()) {
-                if copies.nodes().count() < copies_wanted
+                if copies.nodes().count() < copies_max
                     && self.requests.has_stale_copy(joiner.id, range)
                     && !copies.is_held_by(joiner.id)
                 {

@@ -17,8 +17,10 @@ pub struct Limits {
 
 /// The log takes this fraction of a core's memory by default.
 pub const LOG_MEMORY_DIVISOR: usize = 20;
-/// Age of the log's oldest entries by default.
-pub const LOG_AGE_MS_MAX: u64 = 60_000;
+/// Age of the log's oldest entries by default. Its memory is set aside anyway, so a node may be away for long.
+pub const LOG_AGE_MS_MAX: u64 = 24 * 60 * 60_000;
+/// This fraction of the log's memory is for the keys that followers were sent while they catch up.
+pub const SENT_KEYS_DIVISOR: usize = 32;
 /// Smallest log: a few entries with the longest keys.
 pub const LOG_BYTES_MIN: usize = 256 * 1024;
 /// Largest log, whatever the memory limit.

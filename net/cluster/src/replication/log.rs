@@ -96,6 +96,8 @@ const EFFECT_HEADER_BYTES: usize = 16 + 8 + 8 + 4;
 const SKIP: u16 = u16::MAX;
 /// The precision of ages, in milliseconds.
 const MARK_MS: u64 = 10;
+/// With so many marks, the older half is thinned out.
+const MARKS_MAX: usize = 8_192;
 
 impl Log {
     /// An empty log of at most `bytes_max` bytes, whose entries are dropped at the given age.
@@ -173,9 +175,22 @@ impl Log {
             .back()
             .is_none_or(|&(time, _)| now.ms_since(time) >= MARK_MS);
         if is_new_mark {
-            self.marks.push_back((now, mark));
+            self.add_mark(now, mark);
         }
         self.head += entry_bytes as u64;
+    }
+
+    #[cold]
+    fn add_mark(&mut self, now: Time, offset: u64) {
+        if self.marks.len() == MARKS_MAX {
+            let mut places = 0..;
+            self.marks.retain(|_| {
+                places
+                    .next()
+                    .is_some_and(|place| place % 2 == 0 || place >= MARKS_MAX / 2)
+            });
+        }
+        self.marks.push_back((now, offset));
     }
 
     /// Notes that the next entry is of the same command as the last.
@@ -282,7 +297,7 @@ impl Log {
         ))
     }
 
-    /// A lower bound, nearly exact, of the time when the entries from `offset` on were appended.
+    /// A lower bound of the time when the entries from `offset` on were appended. For the last 40 s it is nearly exact.
     pub fn time_of(&self, offset: LogOffset) -> Option<Time> {
         let next = self.marks.partition_point(|&(_, at)| at <= offset.0);
         let mark = next.checked_sub(1)?;

@@ -3,6 +3,7 @@
 use super::copies::Copies;
 use super::copy::{RangeCopy, Role};
 use super::key_set::KeySet;
+use super::limits::SENT_KEYS_DIVISOR;
 use super::merge::Merges;
 use super::sender::{FollowerSender, SyncPermit};
 use super::source::Source;
@@ -118,7 +119,10 @@ impl Replication {
             limits,
             copies: Copies::new(homes, core),
             primary_ranges: RangeSet::EMPTY,
-            log: Log::new(limits.log_bytes_max, limits.log_age_ms_max),
+            log: Log::new(
+                limits.log_bytes_max - limits.log_bytes_max / SENT_KEYS_DIVISOR,
+                limits.log_age_ms_max,
+            ),
             has_logged: None,
             touches: Touches::new(),
             senders: Vec::new(),
@@ -392,6 +396,6 @@ impl Replication {
 
     /// Memory of the logs, once they are full.
     pub fn log_bytes_max(&self) -> usize {
-        self.log.bytes_max() + Touches::BYTES_MAX
+        self.limits.log_bytes_max + Touches::BYTES_MAX
     }
 }

@@ -36,7 +36,9 @@ impl FollowerSender {
             if let Some(key) = entry.kind.key().filter(|_| self.cursor < copy.rewound_at) {
                 entry.kind = LogKind::Changed(key);
             }
-            if !self.send_entry(context, &entry, copy.term, is_wanted, batch) {
+            let is_repeated =
+                self.sent_keys.is_some() && is_wanted && self.is_repeated(context, &entry);
+            if !is_repeated && !self.send_entry(context, &entry, copy.term, is_wanted, batch) {
                 break;
             }
             if is_wanted {
@@ -54,9 +56,35 @@ impl FollowerSender {
             }
             self.cursor = next;
         }
+        self.sent_keys.take_if(|sent| sent.is_over(self.cursor));
         if self.is_catching_up {
             self.end_catching_up(context);
         }
+    }
+
+    /// Whether the entry at the cursor would bring a follower that catches up a value that it has got already.
+    #[cold]
+    fn is_repeated(&mut self, context: &SendContext<'_>, entry: &LogEntry<'_>) -> bool {
+        let at = self.cursor;
+        let Some(sent) = self.sent_keys.as_mut().filter(|sent| !sent.is_over(at)) else {
+            return false;
+        };
+        if sent.covers(context.log, entry, at) {
+            return true;
+        }
+        // Anything but a short string in memory may become a transfer, which is not repeated either.
+        if let LogKind::Changed(key) = entry.kind
+            && context
+                .store
+                .head(entry.range, key)
+                .is_none_or(|head| head.elements_count == 0 && head.value_bytes <= SET_BYTES_MAX)
+            && self.transfers.get_mut(key).is_none()
+            && context.want(entry.range, key, Wanted::Soon)
+            && !context.store.read_old(entry.range, key, at, &mut |_| {})
+        {
+            sent.insert(key, at);
+        }
+        false
     }
 
     /// Sends the entry at the cursor; false if the batch has room for only a part of it.

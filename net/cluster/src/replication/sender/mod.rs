@@ -24,6 +24,7 @@ mod long;
 mod poll;
 mod receipts;
 mod reply;
+mod sent_keys;
 mod sync;
 mod sync_permit;
 mod transfers;
@@ -59,6 +60,7 @@ pub(super) struct FollowerSender {
     resume_cursor: LogOffset,
     /// While the log is read again for some range: where that began, and where its head was then.
     reread_from: Option<(LogOffset, LogOffset)>,
+    sent_keys: Option<Box<sent_keys::SentKeys>>,
     in_flight: VecDeque<InFlightBatch>,
     in_flight_bytes: usize,
     followed: Vec<Followed>,
@@ -143,6 +145,7 @@ impl FollowerSender {
             acked_cursor: log.head(),
             resume_cursor: log.head(),
             reread_from: None,
+            sent_keys: None,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             followed: Vec::new(),
@@ -275,7 +278,7 @@ impl FollowerSender {
         (self.number, self.acked_number, self.group) = (0, 0, 0);
         self.cursor = self.acked_cursor;
         self.resume_cursor = self.acked_cursor;
-        self.reread_from = None;
+        (self.reread_from, self.sent_keys) = (None, None);
         self.in_flight.clear();
         self.in_flight_bytes = 0;
         self.transfers = Transfers::default();

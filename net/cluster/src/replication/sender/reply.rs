@@ -1,9 +1,10 @@
 //! Handles what a follower's core tells the primary's.
 
 use super::followed::{Pending, Stage};
+use super::sent_keys::SentKeys;
 use super::{Fetch, FollowerSender};
 use crate::replication::copies::Copies;
-use crate::replication::limits::{FETCH_KEYS_MAX, MISSING_KEYS_MAX};
+use crate::replication::limits::{FETCH_KEYS_MAX, MISSING_KEYS_MAX, SENT_KEYS_DIVISOR};
 use crate::replication::merge::GapCursor;
 use crate::replication::{Control, CopyPosition, Header, Log, LogOffset, StartFrom};
 use crate::{Epoch, Range, Term, Time};
@@ -149,6 +150,7 @@ impl FollowerSender {
             (true, _) => log.head(),
             (false, true) if seq >= followed.sent => resume_cursor.max(oldest),
             (false, true) => resume_cursor.min(followed.unacked_at).max(oldest),
+            (false, false) if seq >= copy.start() => oldest.max(copy.start_offset()),
             (false, false) => oldest,
         };
         followed.stage = stage;
@@ -162,6 +164,8 @@ impl FollowerSender {
         self.needs_attention = true;
         self.go_back(cursor, range);
         self.reread_from = Some((self.cursor, log.head()));
+        let bytes_max = log.bytes_max() / SENT_KEYS_DIVISOR * self.followed.len() / copies.count();
+        self.sent_keys = SentKeys::new(log, self.cursor, bytes_max);
     }
 
     /// Reads the log again from `cursor`, for `range` alone.
