@@ -30,6 +30,16 @@ fn neighbours(topology: &Topology, me: NodeId) -> Vec<NodeId> {
 }
 
 impl Coordinator {
+    /// Whether a member that still counts as alive has not been heard for longer than usual.
+    pub fn has_quiet_member(&self, now: Time) -> bool {
+        self.others().any(|id| {
+            self.liveness.is_heard(id, now)
+                && !self
+                    .liveness
+                    .is_heard(id, now.plus_ms(super::timing::QUIET_MARGIN_MS))
+        })
+    }
+
     /// Sends the heartbeats that are due, or asks for answers at once, and sets the time of the next ones.
     pub(super) fn send_heartbeats(&mut self, is_asking: bool) {
         let Some(topology) = self.decided.clone() else {

@@ -16,6 +16,8 @@ pub const SILENT_MS: u64 = 800;
 /// A member that was not heard for this long is asked for an answer each `PROBE_MS` until it is silent, so
 /// that lost packets are not mistaken for a death.
 pub const QUIET_MS: u64 = 400;
+/// Full syncs slow down when a member is this close to being silent.
+pub const QUIET_MARGIN_MS: u64 = 300;
 /// In a large cluster silence must last this much longer for each member that was removed and came back
 /// alive,
 pub const EXTRA_TIMEOUT_STEP_MS: u64 = 400;

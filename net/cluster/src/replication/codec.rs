@@ -68,6 +68,7 @@ const FETCH_END: u8 = 4;
 const REFUSE: u8 = 5;
 const RESET: u8 = 6;
 const MISSING: u8 = 7;
+const SYNC_RATE: u8 = 8;
 
 const FROM_NOTHING: u8 = 0;
 const FROM_SEQ: u8 = 1;
@@ -451,6 +452,10 @@ impl ControlSink for ControlEncoder<'_> {
                 term.write(out);
             }
             Control::Reset => out.put_u8(RESET),
+            Control::SyncRate(rate) => {
+                out.put_u8(SYNC_RATE);
+                rate.write(out);
+            }
         }
     }
 }
@@ -501,6 +506,7 @@ pub fn decode_control(
             sink.control(&Control::Refuse { range, term });
         }
         RESET => sink.control(&Control::Reset),
+        SYNC_RATE => sink.control(&Control::SyncRate(Field::read(input)?)),
         _ => return Err(ReplicationError::OutOfRange),
     }
     Ok(())
@@ -893,6 +899,7 @@ mod tests {
             Control::FetchEnd,
             Control::Refuse { range, term },
             Control::Reset,
+            Control::SyncRate(1 << 40),
         ]
     }
 
@@ -973,7 +980,7 @@ mod tests {
         let mut bytes = Vec::new();
         EntryEncoder(&mut bytes).entry(&entry(EntryKind::Flush { label: None }));
         let mut nothing = |_: &Entry<'_>| panic!("no entry");
-        for (at, value) in [(0, 0), (0, super::SWEEP + 1), (2, 8)] {
+        for (at, value) in [(0, 0), (0, super::RECENCY + 1), (2, 8)] {
             let mut damaged = bytes.clone();
             damaged[at] = value;
             let result = decode_entry(&mut damaged.as_slice(), &mut nothing);
@@ -984,7 +991,12 @@ mod tests {
         EntryEncoder(&mut bytes).entry(&entry(EntryKind::Delete { key }));
         let result = decode_entry(&mut bytes.as_slice(), &mut nothing);
         assert_eq!(result, Err(ReplicationError::OutOfRange));
-        for bytes in [&[0u8][..], &[8], &[1, 255, 255], &[4 + 1, 255, 255]] {
+        for bytes in [
+            &[0u8][..],
+            &[super::SYNC_RATE + 1],
+            &[1, 255, 255],
+            &[4 + 1, 255, 255],
+        ] {
             let result = decode_control(&mut &*bytes, &mut Seen(Vec::new()));
             assert_eq!(result, Err(ReplicationError::OutOfRange), "{bytes:?}");
         }

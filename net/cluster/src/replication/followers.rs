@@ -135,8 +135,29 @@ impl Replication {
 
     /// When a full sync that pauses to keep its pace goes on; `None` if none does.
     pub fn sync_resumes_at(&self) -> Option<Time> {
-        self.sync_permit
-            .resumes_at(self.limits.sync_bytes_per_second)
+        self.sync_permit.resumes_at()
+    }
+
+    /// Sets how many bytes a second of full syncs this core sends, and how many it takes from all primaries together. O(ranges).
+    pub fn set_sync_rate(&mut self, rate: u64) {
+        // Earlier releases can't say when it is too much.
+        if self.format_level >= FormatLevel::RECENCY {
+            self.limits.sync_bytes_per_second = rate;
+            let count = self
+                .copies
+                .iter()
+                .filter(|copy| copy.is_filling())
+                .count()
+                .max(1);
+            for source in &mut self.sources {
+                source.new_sync_rate = Some(rate / count as u64);
+            }
+        }
+    }
+
+    /// What its full syncs have sent.
+    pub fn synced_bytes(&self) -> u64 {
+        self.sync_permit.sent_bytes
     }
 
     /// Takes the permit away from a sync that has ended.

@@ -28,8 +28,10 @@ pub const LOG_BYTES_MAX: usize = 1 << 31;
 /// Unacknowledged bytes to one follower by default.
 pub const WINDOW_BYTES_MAX: usize = 4 << 20;
 
-/// Bytes a second of a core's full syncs by default.
+/// Bytes a second of a core's full syncs, until its node sets another pace.
 pub const SYNC_BYTES_PER_SECOND: u64 = 32 << 20;
+/// No follower slows a full sync below so many bytes a second.
+pub const SYNC_RATE_MIN: u64 = 256 * 1024;
 /// A full sync pauses while a follower has not acknowledged this many bytes of it. New writes, and the end of a
 /// hand-over, would have to wait behind them.
 pub const SYNC_WINDOW_BYTES_MAX: usize = 512 * 1024;

@@ -224,6 +224,8 @@ pub enum Control<'a> {
     Refuse { range: Range, term: Term },
     /// A batch is missing: begin a new session.
     Reset,
+    /// Full syncs should bring at most so many bytes a second.
+    SyncRate(u64),
 }
 
 /// What a copy has, as it answers an offer.

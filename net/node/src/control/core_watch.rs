@@ -40,6 +40,13 @@ impl Control<'_> {
     pub(crate) fn watch_cores(&mut self, now: Time) {
         let (watch, cores) = (&mut self.core_watch, &self.process.cores);
         let last_check = std::mem::replace(&mut watch.checked_at, now);
+        let is_late =
+            now.ms_since(last_check) >= LONG_TURN_MS || self.coordinator.has_quiet_member(now);
+        self.process
+            .control
+            .counters
+            .has_late_heartbeats
+            .set(is_late.into());
         if now.ms_since(last_check) > PAUSE_MS && !watch.has_hung_core {
             watch.running_since = now;
         }

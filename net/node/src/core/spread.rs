@@ -29,7 +29,8 @@ impl<B: Backend> Core<'_, B> {
         let Some(spread) = &mut self.spread else {
             return;
         };
-        self.handle.set_load(spread.take_load(&*self.process.host));
+        self.handle
+            .set_load(spread.meter.take_load(&*self.process.host));
         let cores = &self.process.cores;
         if self.index == 0 {
             let serving = self.process.serving();

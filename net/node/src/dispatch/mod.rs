@@ -34,6 +34,7 @@ pub(crate) mod returned;
 pub(crate) mod script;
 mod shard_work;
 mod stats;
+mod sync_pacer;
 mod time_slice;
 mod upkeep;
 pub(crate) mod waits;
@@ -153,6 +154,7 @@ pub(crate) struct Dispatcher<'n> {
     worker: ShardWorker,
     /// Until then, slow clients leave the core to replication.
     rests_until_ms: u64,
+    sync_pacer: Option<sync_pacer::SyncPacer>,
     pub(crate) held_replies: Vec<HeldReply>,
     /// The key of the input that is being received, if that has been routed already.
     pub(crate) prefetched: Option<Prefetched>,
@@ -204,6 +206,7 @@ impl<'n> Dispatcher<'n> {
             slice_us: Cell::new(0),
             worker: ShardWorker::default(),
             rests_until_ms: 0,
+            sync_pacer: None,
             held_replies: Vec::new(),
             placement: process.placement(),
             prefetched: None,

@@ -73,6 +73,7 @@ impl<'n> Dispatcher<'n> {
             let is_frozen = self.process.is_frozen(now);
             shard.set_frozen(is_frozen, now);
         }
+        self.pace_syncs(shard);
         shard.tick(now);
         if shard.cache().may_have_large_tree() {
             self.process.note_large_collections();

@@ -41,6 +41,10 @@ impl CommandCounters {
         self.0[id.index()].calls.get()
     }
 
+    pub(crate) fn all_calls_count(&self) -> u64 {
+        self.0.iter().map(|counter| counter.calls.get()).sum()
+    }
+
     pub(crate) fn failed_count(&self, id: CommandId) -> u64 {
         self.0[id.index()].failed.get()
     }

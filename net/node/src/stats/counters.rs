@@ -24,6 +24,8 @@ pub(crate) struct Counters {
     pub(crate) long_commands: Counter,
     /// When writes last had to wait for replicas.
     pub(crate) held_back_at: Counter,
+    /// A gauge of the control thread: 1 while it runs late, or members answer late.
+    pub(crate) has_late_heartbeats: Counter,
     /// A gauge: 1 while its replicas lack values for which there is no memory.
     pub(crate) lacks_room: Counter,
     /// The merges that its shard has yet to send, and the keys that their primaries have not taken.

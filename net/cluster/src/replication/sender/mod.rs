@@ -91,6 +91,8 @@ pub(super) struct FollowerSender {
     advanced: RangeSet,
     /// Whether a followed range may be waiting for a full sync to begin or to go on.
     wants_sync: bool,
+    /// The bytes a second that the follower takes of a full sync.
+    sync_rate_max: u64,
     is_catching_up: bool,
     /// All ranges are known to be in the stage `Following`, which spares each cut a pass over them.
     follows_all: bool,
@@ -165,6 +167,7 @@ impl FollowerSender {
             has_reached: false,
             advanced: RangeSet::EMPTY,
             wants_sync: false,
+            sync_rate_max: u64::MAX,
             is_catching_up: false,
             follows_all: false,
             covered: Time(0),

@@ -4,7 +4,9 @@ use super::followed::{Pending, Stage};
 use super::sent_keys::SentKeys;
 use super::{Fetch, FollowerSender};
 use crate::replication::copies::Copies;
-use crate::replication::limits::{FETCH_KEYS_MAX, MISSING_KEYS_MAX, SENT_KEYS_DIVISOR};
+use crate::replication::limits::{
+    FETCH_KEYS_MAX, MISSING_KEYS_MAX, SENT_KEYS_DIVISOR, SYNC_RATE_MIN,
+};
 use crate::replication::merge::GapCursor;
 use crate::replication::{Control, CopyPosition, Header, Log, LogOffset, StartFrom};
 use crate::{Epoch, Range, Term, Time};
@@ -68,6 +70,7 @@ impl FollowerSender {
                     self.give_up(range);
                 }
             }
+            Control::SyncRate(rate) => self.sync_rate_max = rate.max(SYNC_RATE_MIN),
             // The caller numbers the sessions, and begins a new one.
             Control::Reset => {}
         }

@@ -36,7 +36,10 @@ impl FollowerSender {
         let position = usize::from(self.positions[place]);
         let term = self.followed[position].term;
         let mut sync = self.followed[position].sync.take()?;
-        permit.fill(context.limits.sync_bytes_per_second, context.now);
+        permit.fill(
+            context.limits.sync_bytes_per_second.min(self.sync_rate_max),
+            context.now,
+        );
         while !batch.is_full() && permit.may_send() {
             let bytes_before = batch.bytes;
             let Some(key) = sync.next_key() else {

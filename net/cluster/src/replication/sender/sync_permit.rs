@@ -11,6 +11,9 @@ pub(in crate::replication) struct SyncPermit {
     pub(in crate::replication) holder: Option<(RemoteCore, Range)>,
     /// Number of the last sync begun.
     pub(in crate::replication) last: u64,
+    /// What all syncs have sent.
+    pub(in crate::replication) sent_bytes: u64,
+    per_second: u64,
     bytes: i64,
     filled_at: Time,
     /// The sync waits until some of it is acknowledged.
@@ -19,11 +22,11 @@ pub(in crate::replication) struct SyncPermit {
 
 impl SyncPermit {
     /// When a running sync can go on; `None` if it can now, or if none runs.
-    pub(in crate::replication) fn resumes_at(&self, per_second: u64) -> Option<Time> {
+    pub(in crate::replication) fn resumes_at(&self) -> Option<Time> {
         let missing = 1_u64.saturating_add_signed(self.bytes.saturating_neg());
         let is_paused = self.holder.is_some() && !self.may_send() && !self.waits_for_window;
         is_paused.then(|| {
-            let ms = missing.saturating_mul(1_000) / per_second.max(1);
+            let ms = missing.saturating_mul(1_000) / self.per_second.max(1);
             self.filled_at.plus_ms(ms + 1)
         })
     }
@@ -42,7 +45,7 @@ impl SyncPermit {
             let bytes = u128::from(per_second) * u128::from(ms) / 1_000;
             i64::try_from(bytes).unwrap_or(i64::MAX)
         };
-        self.filled_at = now;
+        (self.filled_at, self.per_second) = (now, per_second);
         let most = bytes_in(SYNC_BURST_MS).max(1);
         self.bytes = self.bytes.saturating_add(bytes_in(ms)).min(most);
         if per_second == u64::MAX {
@@ -61,6 +64,7 @@ impl SyncPermit {
 
     /// Notes that `bytes` bytes of a sync were sent.
     pub(super) fn spend(&mut self, bytes: usize) {
+        self.sent_bytes += bytes as u64;
         self.bytes = self.bytes.saturating_sub_unsigned(bytes as u64);
     }
 }

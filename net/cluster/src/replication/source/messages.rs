@@ -84,6 +84,9 @@ impl Source {
             sink.control(&Control::Ack { positions: &[] });
         }
         if sink.count > 0 {
+            if let Some(rate) = self.new_sync_rate.take() {
+                sink.control(&Control::SyncRate(rate));
+            }
             self.acked_number = self.number;
             self.group += 1;
             polled.number = Some(self.number);

@@ -51,6 +51,8 @@ pub(super) struct Source {
     /// Number of the last group of messages sent.
     group: u64,
     is_reset_due: bool,
+    /// It goes with the next messages.
+    pub(super) new_sync_rate: Option<u64>,
     /// Something is missing in this session, so nothing more of it is applied.
     is_broken: bool,
     refusals: Vec<(Range, Term)>,
@@ -92,6 +94,7 @@ impl Source {
             acked_number: 0,
             group: 0,
             is_reset_due: false,
+            new_sync_rate: None,
             is_broken: false,
             refusals: Vec::new(),
             stages: Stages::default(),
