@@ -65,7 +65,7 @@ enum Command {
     Rebalance {
         #[command(flatten)]
         target: Target,
-        /// Maximum number of copies that each node fills at a time
+        /// Maximum number of copies that each node fills at a time; each core then sends at most 32 MiB/s
         #[arg(long, value_name = "N")]
         limit: Option<u16>,
         /// Start no new moves, but finish those in progress; run again without --cancel to resume

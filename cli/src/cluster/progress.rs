@@ -55,9 +55,10 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
         let is_gone = node.another(node.address()).is_err();
         match seen.member(&own) {
             Some(member) => line.show(format!(
-                "{} of {} ranges are handed over",
+                "{} of {} ranges are handed over{}",
                 status.primaries(&own).saturating_sub(member.primaries),
-                status.primaries(&own)
+                status.primaries(&own),
+                seen.moves.estimate()
             )),
             None => line.show(
                 "all ranges are handed over; the node is answering its last clients".to_owned(),

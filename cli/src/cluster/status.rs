@@ -79,6 +79,24 @@ pub(super) struct Moves {
     pub(super) filling: usize,
     pub(super) to_fill: usize,
     pub(super) to_hand_over: usize,
+    percent_filled: Option<u64>,
+    seconds_left: Option<u64>,
+}
+
+impl Moves {
+    /// What a line about them ends with; nothing if their speed is not known.
+    pub(super) fn estimate(&self) -> String {
+        match self.percent_filled.zip(self.seconds_left) {
+            Some((percent, seconds @ ..120)) => {
+                format!("; {percent} % filled, about {seconds} s left")
+            }
+            Some((percent, seconds)) => format!(
+                "; {percent} % filled, about {} minutes left",
+                seconds.div_ceil(60)
+            ),
+            None => String::new(),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -303,6 +321,7 @@ pub(super) fn moves(moves: &Moves) -> String {
             moves.to_fill, moves.filling, moves.to_hand_over
         )
     };
+    text.push_str(&moves.estimate());
     if moves.paused {
         text.push_str("; paused");
     }
@@ -354,6 +373,8 @@ pub(super) mod tests {
                 filling: 0,
                 to_fill: 0,
                 to_hand_over: 0,
+                percent_filled: None,
+                seconds_left: None,
             },
             shortage: Shortage {
                 copies: 0,

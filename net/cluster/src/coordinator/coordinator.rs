@@ -47,6 +47,7 @@ pub struct Coordinator {
     pub(super) now: Time,
     pub(super) started: Time,
     pub(super) restart: Restart,
+    pub(super) filling: Option<super::Filling>,
     pub(super) installed: Time,
     /// When this node found that it had slept, until a quorum answered.
     pub(super) resumed: Option<Time>,
@@ -90,6 +91,7 @@ impl Coordinator {
             now,
             started: now,
             restart: Restart::default(),
+            filling: None,
             installed: now,
             resumed: None,
             ahead: None,
@@ -505,6 +507,7 @@ impl Coordinator {
         }
         self.restart.handle_topology(&topology, (me, incarnation));
         self.requests.handle_topology(&topology);
+        self.follow_filling(before.as_deref(), &topology);
         self.operator.handle_topology(&topology, me, self.now);
         let delay_ms = self.config.rebuild_delay_ms;
         self.schedule

@@ -162,6 +162,10 @@ impl Requests {
         }
     }
 
+    pub(super) fn complete_count(&self) -> usize {
+        self.complete.len().max(self.own_complete.len())
+    }
+
     /// Whether a learner's copy was reported whole, by the process and in the term of `topology`.
     pub(super) fn is_complete(&self, topology: &Topology, range: Range, node: NodeId) -> bool {
         let incarnation = topology.member(node).map(|member| member.incarnation);

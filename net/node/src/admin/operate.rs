@@ -135,6 +135,7 @@ impl NodeHandle<'_, '_> {
             is_failing_over: status.is_failing_over,
             is_synced: admin.is_synced() && self.process().merges_count() == 0,
             moves: status.moves,
+            filling: status.filling.map(|filling| (filling, now.cluster_time())),
             counters: status.counters,
             waiting_for: status.waiting_for,
             writes_behind: status.writes_behind,

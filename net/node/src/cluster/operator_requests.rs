@@ -36,6 +36,7 @@ pub(crate) enum AdminRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AdminStatus {
     pub(crate) moves: Moves,
+    pub(crate) filling: Option<fulmar_cluster::coordinator::Filling>,
     pub(crate) counters: Counters,
     pub(crate) is_failing_over: bool,
     /// Why this node is not ready, or has no quorum.

@@ -37,6 +37,7 @@ impl Control<'_> {
         }
         let status = AdminStatus {
             moves: self.coordinator.moves(),
+            filling: self.coordinator.filling(),
             counters: self.coordinator.counters(),
             is_failing_over: self.coordinator.is_failing_over(),
             waiting_for: self.waiting_for(now),

@@ -21,6 +21,8 @@ pub(crate) struct Progress {
     pub is_synced: bool,
     /// How ranges are moved.
     pub moves: Moves,
+    /// How far that had come at which time.
+    pub filling: Option<(fulmar_cluster::coordinator::Filling, fulmar_cluster::Time)>,
     /// Counts of events since its start.
     pub counters: Counters,
     /// Why it is not ready, or has no quorum.
@@ -123,6 +125,11 @@ struct MovesStatus {
     filling: usize,
     /// All copies that the plan includes and that are incomplete or missing.
     to_fill: usize,
+    /// Both are known once a copy has been filled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    percent_filled: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seconds_left: Option<u64>,
     /// Primaryships that the plan gives to another node.
     to_hand_over: usize,
 }
@@ -222,6 +229,11 @@ impl ClusterView {
             .topology
             .ranges()
             .map(|(_, copies)| copies.learners.len());
+        let (filling, to_fill): (usize, usize) = (filling.sum(), work.to_fill.iter().sum());
+        let (percent_filled, seconds_left) = progress
+            .filling
+            .and_then(|(one, now)| one.estimate(to_fill.max(filling), now))
+            .unzip();
         let status = Status {
             cluster: self.topology.cluster().to_string(),
             epoch: self.topology.epoch().0,
@@ -246,8 +258,10 @@ impl ClusterView {
             moves: MovesStatus {
                 paused: progress.moves.is_paused,
                 limit: progress.moves.learners_per_node_max.map(Into::into),
-                filling: filling.sum(),
-                to_fill: work.to_fill.iter().sum(),
+                filling,
+                to_fill,
+                percent_filled,
+                seconds_left,
                 to_hand_over: work.to_hand_over,
             },
             shortage: ShortageStatus {
