@@ -33,6 +33,8 @@ pub enum DatagramKind {
     Sentinel,
     /// A node that gives up its ranges tells whether it still has writes that its successors lack.
     StepDown,
+    /// The node with this id and incarnation is saving or loading a snapshot.
+    Absence,
 }
 
 /// A datagram that is undamaged and comes from a node with the secret.
@@ -68,6 +70,7 @@ impl DatagramKind {
             Self::Busy => 3,
             Self::Sentinel => 4,
             Self::StepDown => 5,
+            Self::Absence => 6,
         }
     }
 
@@ -78,6 +81,7 @@ impl DatagramKind {
             3 => Some(Self::Busy),
             4 => Some(Self::Sentinel),
             5 => Some(Self::StepDown),
+            6 => Some(Self::Absence),
             _ => None,
         }
     }

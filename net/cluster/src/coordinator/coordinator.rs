@@ -47,6 +47,7 @@ pub struct Coordinator {
     pub(super) now: Time,
     pub(super) started: Time,
     pub(super) restart: Restart,
+    pub(super) absences: super::absences::Absences,
     pub(super) filling: Option<super::Filling>,
     pub(super) installed: Time,
     /// When this node found that it had slept, until a quorum answered.
@@ -91,6 +92,7 @@ impl Coordinator {
             now,
             started: now,
             restart: Restart::default(),
+            absences: super::absences::Absences::default(),
             filling: None,
             installed: now,
             resumed: None,
@@ -507,6 +509,7 @@ impl Coordinator {
         }
         self.restart.handle_topology(&topology, (me, incarnation));
         self.requests.handle_topology(&topology);
+        self.absences.handle_topology(before.as_deref(), &topology);
         self.follow_filling(before.as_deref(), &topology);
         self.operator.handle_topology(&topology, me, self.now);
         let delay_ms = self.config.rebuild_delay_ms;

@@ -25,6 +25,7 @@
 //! 3. A promise leaves only after the cores stopped to follow the accused.
 //! 4. A node whose incarnation the topology does not name serves nothing.
 
+mod absences;
 mod acceptor;
 mod branch;
 mod config;

@@ -126,6 +126,7 @@ impl Coordinator {
         }
         if !request.moves.is_paused {
             self.schedule.rebuild_now(self.now);
+            self.absences.are_ignored = true;
             self.operator.keep_until = self.now;
         }
         self.operator.newest = Some(request);
@@ -191,7 +192,10 @@ impl Coordinator {
     pub(super) fn may_move(&self) -> bool {
         let is_kept = self.now < self.operator.keep_until
             && !self.decided.as_deref().is_some_and(Topology::is_whole);
-        self.schedule.may_rebuild(self.now) && !is_kept && !self.operator.moves().is_paused
+        self.schedule.may_rebuild(self.now)
+            && !self.absences.delay_rebuilding(self.now)
+            && !is_kept
+            && !self.operator.moves().is_paused
     }
 
     pub(super) fn is_paused(&self) -> bool {

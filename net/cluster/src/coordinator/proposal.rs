@@ -126,6 +126,13 @@ impl ProposalSchedule {
         self.rebuild_at = self.rebuild_at.min(now);
     }
 
+    /// Lets a running rebuild delay begin again. The short wait after a join is none.
+    pub(super) fn restart_rebuild_delay(&mut self, delay_ms: u64, now: Time) {
+        if self.rebuild_at > now.plus_ms(JOIN_GAP_MS) {
+            self.rebuild_at = now.plus_ms(delay_ms);
+        }
+    }
+
     pub(super) fn may_rebuild(&self, now: Time) -> bool {
         now >= self.rebuild_at
     }
@@ -223,7 +230,7 @@ impl Coordinator {
         if self.is_frozen() || !self.hears_quorum(&topology) || !self.may_propose(&topology) {
             return;
         }
-        if reasons.leave_only_voters(&topology) {
+        if reasons.leave_only_voters(&topology) || wait_ms > 0 && self.awaits_loading_member() {
             return;
         }
         if reasons.are_urgent() {

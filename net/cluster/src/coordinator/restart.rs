@@ -83,7 +83,7 @@ impl Coordinator {
         }
     }
 
-    /// How long after its start this node waits at most for the other members.
+    /// How long after its start this node waits at most for members that don't say that they are loading.
     pub fn restart_wait_ms(&self) -> u64 {
         if self.were_all_stopped() {
             STOPPED_WAIT_MS
@@ -114,7 +114,7 @@ impl Coordinator {
     }
 
     pub(super) fn has_waited_for_restarts(&self) -> bool {
-        self.now.ms_since(self.started) >= self.restart_wait_ms()
+        self.now.ms_since(self.started) >= self.restart_wait_ms() && !self.awaits_loading_member()
     }
 
     /// After a restart of the whole cluster a node waits for the others: a proposal without them would empty

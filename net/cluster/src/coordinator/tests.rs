@@ -700,26 +700,25 @@ fn an_attempt_that_is_given_up_resumes_what_it_paused() {
 
 #[test]
 fn a_joiner_is_given_what_it_had_before() {
-    let base = topology_of(5, &[1, 2], copies(1, &[], &[], 4));
-    let mut coordinator = member_of(base.clone(), Minority::Serve);
-    let stale_copies: RangeSet = Range::all().filter(|range| range.index() < 700).collect();
-    let hello = Message::Hello {
-        member: member(9),
-        stale_copies: Box::new(stale_copies.clone()),
-    };
-    coordinator.handle_message(START, envelope(9, hello));
-    let wanted = coordinator.moves_wanted(&base, vec![member(9)]);
-    let table = wanted
-        .and_then(|(change, _)| change.table)
-        .expect("a table");
-    let taken = table.iter().zip(Range::all());
-    let taken = taken.filter(|(copies, _)| copies.learners.contains(&NodeId(9)));
-    let taken: RangeSet = taken.map(|(_, range)| range).collect();
-    assert_eq!(taken, stale_copies);
-    // A range with all its copies needs no stale ones.
-    let whole = topology_of(5, &[1, 2], copies(1, &[2], &[], 4));
-    let wanted = coordinator.moves_wanted(&whole, vec![member(9)]);
-    assert_eq!(wanted.map(|(change, _)| change.table), Some(None));
+    // Also if those copies have been rebuilt meanwhile.
+    for replicas in [&[][..], &[2]] {
+        let base = topology_of(5, &[1, 2], copies(1, replicas, &[], 4));
+        let mut coordinator = member_of(base.clone(), Minority::Serve);
+        let stale_copies: RangeSet = Range::all().filter(|range| range.index() < 700).collect();
+        let hello = Message::Hello {
+            member: member(9),
+            stale_copies: Box::new(stale_copies.clone()),
+        };
+        coordinator.handle_message(START, envelope(9, hello));
+        let wanted = coordinator.moves_wanted(&base, vec![member(9)]);
+        let table = wanted
+            .and_then(|(change, _)| change.table)
+            .expect("a table");
+        let taken = table.iter().zip(Range::all());
+        let taken = taken.filter(|(copies, _)| copies.learners.contains(&NodeId(9)));
+        let taken: RangeSet = taken.map(|(_, range)| range).collect();
+        assert_eq!(taken, stale_copies);
+    }
 }
 
 /// Installs a topology of nodes 1 and 2.
@@ -727,6 +726,19 @@ fn remove_third(coordinator: &mut Coordinator) -> Arc<Topology> {
     let rest = Arc::new(topology_of(6, &[1, 2], copies(1, &[2], &[], 4)));
     coordinator.handle_message(START, envelope(1, Message::TopologyIs(Arc::clone(&rest))));
     rest
+}
+
+#[test]
+fn a_node_that_loads_is_awaited_until_it_falls_silent_or_keeps_crashing() {
+    let mut coordinator = follower(Minority::Serve);
+    let rest = Arc::new(topology_of(6, &[1, 2], copies(1, &[], &[], 4)));
+    coordinator.handle_message(START, envelope(1, Message::TopologyIs(rest)));
+    for (start, is_awaited) in [(5, true), (6, true), (7, true), (8, false)] {
+        coordinator.now = Time(coordinator.now.0 + 3_600_000);
+        assert!(coordinator.may_move());
+        coordinator.handle_absence(coordinator.now, (NodeId(3), Incarnation(start)));
+        assert_eq!(coordinator.may_move(), !is_awaited, "start {start}");
+    }
 }
 
 #[test]

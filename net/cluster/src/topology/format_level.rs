@@ -26,6 +26,8 @@ impl FormatLevel {
     pub const MEMORY: Self = Self::MERGES;
     /// Values come with the times of their last use, and followers set the pace of full syncs.
     pub const RECENCY: Self = Self::MERGES;
+    /// Nodes say that they are saving or loading.
+    pub const ABSENCES: Self = Self::MERGES;
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::MERGES;
 

@@ -153,6 +153,19 @@ impl Discovery {
         is_searching.then(|| shared.seeds.update(seeds))
     }
 
+    /// Where the members were last seen, and the addresses of `--join`. This needs no gossip.
+    pub(super) fn likely_addresses(&self, shared: &Shared, now: Time) -> BTreeSet<SocketAddr> {
+        let endpoints = self
+            .remembered
+            .0
+            .values()
+            .flatten()
+            .chain(&shared.config.join);
+        endpoints
+            .flat_map(|endpoint| self.resolve(endpoint, now))
+            .collect()
+    }
+
     /// The addresses of an endpoint that this node's socket can reach.
     fn resolve(&self, endpoint: &Endpoint, now: Time) -> Vec<SocketAddr> {
         let mut addresses = self.names.addresses(endpoint, now);

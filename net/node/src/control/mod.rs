@@ -5,6 +5,7 @@
 //!     events: datagrams, messages over links, states to persist, tasks on shards, a new view
 //! ```
 
+mod absence;
 mod capacity;
 mod core_watch;
 pub(crate) mod discovery;
@@ -112,6 +113,7 @@ pub(crate) struct Control<'n> {
     /// Since when this node has served nothing.
     idle_since: Option<Time>,
     restart: Restart,
+    absence: absence::Absence,
     logged_unmerged_keys: u64,
     logs_unmerged_at: Time,
     /// The memory limit, and since when it is so.
@@ -169,6 +171,7 @@ impl<'n> Control<'n> {
             lacked_room_at: None,
             idle_since: None,
             restart: Restart::default(),
+            absence: absence::Absence::default(),
             logged_unmerged_keys: 0,
             logs_unmerged_at: Time(0),
             memory: (process.budget.limit(), Time(0)),
@@ -217,6 +220,12 @@ impl<'n> Control<'n> {
             }
             Ok(datagram) if datagram.kind == DatagramKind::StepDown => {
                 self.handle_step_down(datagram.payload, now);
+            }
+            Ok(datagram)
+                if datagram.kind == DatagramKind::Absence
+                    && datagram.cluster == self.coordinator.decided().map(|one| one.cluster()) =>
+            {
+                self.handle_absence(datagram.payload, now);
             }
             // The membership counts damaged, forged and foreign datagrams.
             _ if self.discovery.has_address() => {
@@ -359,6 +368,7 @@ impl<'n> Control<'n> {
                 AdminRequest::Leave => {
                     self.leaving_since.get_or_insert(now);
                     self.is_leave_due = true;
+                    self.announce_absence(now);
                 }
                 AdminRequest::Adopt => {
                     let cluster = self.installed.as_ref().map(|one| one.cluster());

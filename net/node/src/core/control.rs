@@ -34,6 +34,7 @@ impl<B: Backend> Core<'_, B> {
         let now = self.dispatcher.now().cluster_time();
         if let Some(control) = &mut self.control {
             control.watch_cores(now);
+            control.announce_absence(now);
         }
         self.dispatcher.memory.tick();
         self.tick_nodes();

@@ -56,6 +56,10 @@ impl<B: Backend> Core<'_, B> {
 
     /// Whether its last snapshot is written as well.
     pub fn is_over(&self) -> bool {
-        self.has_drained() && (self.control.is_some() || self.process.snapshots.save_last())
+        self.has_drained()
+            && match &self.control {
+                Some(control) => !control.is_absent(self.dispatcher.now().cluster_time()),
+                None => self.process.snapshots.save_last(),
+            }
     }
 }

@@ -330,6 +330,21 @@ impl Snapshots {
         }
     }
 
+    /// How much of the present snapshot is read or written.
+    pub(crate) fn progress_bytes(&self) -> u64 {
+        let state = lock(&self.state);
+        let written = state
+            .attempt
+            .as_ref()
+            .map(|attempt| attempt.bytes_count.load(Relaxed));
+        state
+            .load
+            .as_ref()
+            .map(|load| load.progress().0)
+            .or(written)
+            .unwrap_or(0)
+    }
+
     pub(crate) fn saved_ranges(&self) -> RangeSet {
         lock(&self.state).saved_ranges.clone()
     }

@@ -2,7 +2,7 @@
 
 use fulmar_engine::Time;
 
-const STALL_MS: u64 = 30_000;
+pub(crate) const STALL_MS: u64 = 30_000;
 pub(crate) const STALLED: &str = "the disk has not answered for 30 s";
 const LOG_MS: u64 = 10_000;
 /// A longer time between two looks is the process's own pause, which is not held against the disk.
