@@ -7,7 +7,7 @@ x-node: &node
   pull_policy: never
   restart: unless-stopped
   # A drain takes at most 20 seconds, and clients get a few more.
-  stop_grace_period: 30s
+  stop_grace_period: 1h
   mem_limit: 512m
   networks:
     default:

@@ -369,11 +369,11 @@ pub(crate) struct Settings {
     /// Below format level 3, what to do with a forwarded write whose node was lost before it answered [default: error]
     #[arg(long, value_name = "MODE", env = "FULMAR_UNANSWERED_WRITES")]
     unanswered_writes: Option<UnansweredWrites>,
-    /// Delay before lost copies are rebuilt on other nodes [default: 60]
+    /// Delay before lost copies are rebuilt on other nodes; a node that is saving or loading is awaited for longer [default: 60]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_REBUILD_DELAY")]
     rebuild_delay: Option<u64>,
     /// How long a stopping node waits for others to take over its keys; if that is not enough, it exits with 4
-    /// [default: 20]
+    /// [default: 20 after the last progress]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_DRAIN_TIMEOUT")]
     drain_timeout: Option<u32>,
     /// A node gives up its ranges when one of its cores is stuck for this long, even in a command [default: 60]

@@ -9,8 +9,7 @@ use crate::line::Line;
 use crate::node::{Node, NodeError};
 use crate::tool::Ending;
 
-/// The wait ends when no range was handed over for this long: more than the default limit of a drain, and the few
-/// seconds that connections get after it.
+/// The wait ends when the node has not answered for this long, and has neither handed over a range nor stopped.
 const DRAIN_STALL_MAX: Duration = Duration::from_secs(45);
 /// A node repeats its failover request for ten seconds.
 const FAILOVER_MAX: Duration = Duration::from_secs(20);
@@ -52,7 +51,12 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
         if seen.primaries(&own) < left {
             (left, moved) = (seen.primaries(&own), Instant::now());
         }
-        let is_gone = node.another(node.address()).is_err();
+        let answer = node.another(node.address()).map(|mut node| node.status());
+        // The node has its own time limit.
+        if matches!(&answer, Ok(Ok(status)) if status.draining) {
+            moved = Instant::now();
+        }
+        let is_gone = answer.is_err();
         match seen.member(&own) {
             Some(member) => line.show(format!(
                 "{} of {} ranges are handed over{}",

@@ -145,6 +145,7 @@ impl Settings {
             },
             repeats_writes: self.unanswered_writes == Some(UnansweredWrites::Repeat),
             rebuild_delay: Duration::from_secs(self.rebuild_delay.unwrap_or(REBUILD_DELAY_SECONDS)),
+            has_default_drain_timeout: self.drain_timeout.is_none(),
             drain_timeout: Duration::from_secs(
                 self.drain_timeout.unwrap_or(DRAIN_TIMEOUT_SECONDS).into(),
             ),

@@ -31,13 +31,14 @@ memcached:
   enabled: false
 
 # Seconds that a stopping pod has to hand over its keys. Kubernetes is asked for ten more.
-drainTimeout: 20
+# Default: as long as it makes progress, for which Kubernetes is asked for six hours.
+drainTimeout: null
 
 # A stopping pod writes a snapshot to its volume, and loads it at its start.
 snapshots:
   enabled: true
-  # Seconds that writing it may take.
-  timeout: 60
+  # Seconds that writing it may take: enough for 256 GB at 75 MB/s. A pod stops as soon as it is done.
+  timeout: 3600
 
 auth:
   # A Secret whose key `password` clients must give. Default: no password.

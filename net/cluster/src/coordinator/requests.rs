@@ -259,6 +259,11 @@ impl Coordinator {
         self.config.leave_ms = self.config.leave_ms.saturating_sub(ms);
     }
 
+    /// Gives this node so much more time for leaving.
+    pub fn extend_leave(&mut self, ms: u64) {
+        self.requests.leave_by = self.requests.leave_by.map(|end| end.plus_ms(ms));
+    }
+
     /// This node's memory limit has changed.
     pub fn set_memory_mib(&mut self, mib: u32) {
         self.config.member.memory_mib = Some(mib);

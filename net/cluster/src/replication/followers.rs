@@ -155,9 +155,9 @@ impl Replication {
         }
     }
 
-    /// What its full syncs have sent.
-    pub fn synced_bytes(&self) -> u64 {
-        self.sync_permit.sent_bytes
+    /// A sum that grows while its full syncs make progress.
+    pub fn sync_progress(&self) -> u64 {
+        self.sync_permit.progress
     }
 
     /// Takes the permit away from a sync that has ended.

@@ -338,6 +338,7 @@ impl Replication {
         let lacks_ages = wants_ages && store.lacks_ages();
         if wants_ages {
             store.find_ages();
+            self.sync_permit.progress += u64::from(lacks_ages);
         }
         is_emptying || lacks_ages || self.sources.iter().any(Source::is_rewinding)
     }

@@ -56,6 +56,8 @@ pub struct ClusterConfig {
     pub rebuild_delay: Duration,
     /// How long a drain waits for other nodes to take this one's ranges.
     pub drain_timeout: Duration,
+    /// The operator has not set that. Then it counts from the last progress.
+    pub has_default_drain_timeout: bool,
     /// How long a core may be stuck before its node gives up its ranges.
     pub hang_timeout: Duration,
     /// Writers are slowed so that living replicas stay within this many milliseconds; 0: they never are.
@@ -107,6 +109,7 @@ impl ClusterConfig {
             repeats_writes: false,
             is_vote_only: false,
             drain_timeout: Duration::from_secs(20),
+            has_default_drain_timeout: false,
             hang_timeout: Duration::from_secs(60),
             replica_lag_ms_max: 250,
             format_level: FormatLevel::NEWEST,

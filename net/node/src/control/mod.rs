@@ -11,6 +11,7 @@ mod core_watch;
 pub(crate) mod discovery;
 pub(crate) mod drain_report;
 mod founding;
+mod leaving;
 mod losses;
 mod names;
 mod publish;
@@ -30,7 +31,7 @@ use std::sync::atomic::Ordering;
 use fulmar_cluster::coordinator::{Coordinator, Event as CoordinatorEvent};
 use fulmar_cluster::datagram::{DatagramKind, open_datagram, seal_datagram};
 use fulmar_cluster::message::Envelope;
-use fulmar_cluster::{ClusterId, Member, NodeId, Time, Topology};
+use fulmar_cluster::{ClusterId, NodeId, Time, Topology};
 use fulmar_protocol::node::{CONTROL_BYTES_MAX, Encoder};
 use publish::INFORM_MS_MAX;
 use tasks::Task;
@@ -45,11 +46,9 @@ use self::state::State;
 use self::users::UsersExchange;
 use crate::cluster::board::Work;
 use crate::cluster::operator_requests::{AdminRequest, AdminStatus};
-use crate::cluster::serving::Serving;
 use crate::cluster::shared::Shared;
 use crate::cluster::view::View;
 use crate::dispatch::Dispatcher;
-use crate::forward::forwards::LINGER_MS;
 use crate::host::{DatagramSocket, Descriptor, Disk};
 use crate::link::links::Remote;
 use crate::locks::lock;
@@ -62,10 +61,6 @@ const MESSAGES_PER_TURN: usize = 64;
 const CHECK_MS: u64 = 25;
 /// The longest time while nothing is happening.
 const QUIET_CHECK_MS: u64 = 100;
-/// How long after its time limit a leaving node stops even if tasks are still waiting for the cores.
-const LEFT_LATE_MS: u64 = 1_000;
-/// How long a node that has left waits for its next merge to end. The primaries may have stopped too.
-const LEFT_MERGING_MS: u64 = 8_000;
 
 const _: () = assert!(fulmar_cluster::message::ENVELOPE_BYTES_MAX < CONTROL_BYTES_MAX);
 
@@ -118,8 +113,9 @@ pub(crate) struct Control<'n> {
     logs_unmerged_at: Time,
     /// The memory limit, and since when it is so.
     memory: (usize, Time),
-    /// How many merges this node has yet to send, and since when.
-    merges: (u64, Time),
+    /// How many merges this node has yet to send, how many steps they have taken, and since when.
+    merges: ((u64, u64), Time),
+    drain: Option<leaving::Drain>,
     step_downs: step_down::StepDowns,
     /// The members know that this node has left.
     has_left: bool,
@@ -175,7 +171,8 @@ impl<'n> Control<'n> {
             logged_unmerged_keys: 0,
             logs_unmerged_at: Time(0),
             memory: (process.budget.limit(), Time(0)),
-            merges: (0, Time(0)),
+            merges: ((0, 0), Time(0)),
+            drain: None,
             step_downs: step_down::StepDowns::default(),
             has_left: false,
             wake_all: false,
@@ -387,62 +384,6 @@ impl<'n> Control<'n> {
                 }
             }
         }
-    }
-
-    /// A step-down gets half of the time to end first, since its successors lack confirmed writes until then.
-    fn leave_if_due(&mut self, now: Time) {
-        let waited_ms = self.leaving_since.map_or(0, |since| now.ms_since(since));
-        let waits = self.step_downs.are_under_way()
-            && u128::from(waited_ms) < self.shared.config.drain_timeout.as_millis() / 2;
-        if !waits && std::mem::take(&mut self.is_leave_due) {
-            if self.process.snapshots.will_save() {
-                self.coordinator.note_snapshots();
-            }
-            self.coordinator.shorten_leave(waited_ms);
-            self.coordinator.handle_leave(now);
-        }
-    }
-
-    /// Stops a node that is leaving, once all is handed over or it has waited long enough.
-    fn stop_if_left(&mut self, now: Time) {
-        let Some(since) = self
-            .leaving_since
-            .filter(|_| !self.process.is_stopping() && !self.is_leave_due)
-        else {
-            return;
-        };
-        let has_left = self.has_left || self.shared.serving() == Serving::Outside;
-        let limit_ms = self.shared.config.drain_timeout.as_millis();
-        let is_late = u128::from(now.ms_since(since)) > limit_ms + u128::from(LEFT_LATE_MS);
-        if has_left
-            && self.left_at.is_none()
-            && !self.has_work()
-            && (self.process.merges_count() == 0
-                || self.merges_idle_ms(now).min(now.ms_since(since)) > LEFT_MERGING_MS)
-        {
-            self.left_at = Some(now);
-        }
-        let is_other = |member: &Member| member.id != self.shared.own;
-        let installed = self.installed.as_ref();
-        let has_others = installed.is_some_and(|one| one.members().iter().any(is_other));
-        let waits_ms = if has_others || self.process.clients.count() > 0 {
-            LINGER_MS
-        } else {
-            0
-        };
-        if is_late || self.left_at.is_some_and(|at| now.ms_since(at) >= waits_ms) {
-            tracing::info!("stopping");
-            self.process.stop();
-        }
-    }
-
-    /// For how long the number of this node's merges has been the same, as far as earlier calls have seen.
-    fn merges_idle_ms(&mut self, now: Time) -> u64 {
-        let count = self.process.merges_count();
-        if count != self.merges.0 {
-            self.merges = (count, now);
-        }
-        now.ms_since(self.merges.1)
     }
 
     fn follow_membership(&mut self, now: Time) {

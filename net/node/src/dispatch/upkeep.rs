@@ -70,6 +70,9 @@ impl<'n> Dispatcher<'n> {
             counters
                 .refused_merges
                 .set(replication.counts().refused_merges);
+            counters.full_syncs.set(replication.counts().full_syncs);
+            counters.sync_progress.set(replication.sync_progress());
+            counters.merge_steps.set(replication.merge_steps_count());
             let is_frozen = self.process.is_frozen(now);
             shard.set_frozen(is_frozen, now);
         }

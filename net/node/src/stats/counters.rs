@@ -33,6 +33,10 @@ pub(crate) struct Counters {
     pub(crate) unmerged_keys: Counter,
     /// How often its shard had no room for a late key that may not be evicted.
     pub(crate) refused_merges: Counter,
+    /// The progress of what its shard sends to others.
+    pub(crate) full_syncs: Counter,
+    pub(crate) sync_progress: Counter,
+    pub(crate) merge_steps: Counter,
     pub(crate) buffers_exhausted: Counter,
     pub(crate) accepts_failed: Counter,
     pub(crate) delayed_commands: Counter,

@@ -48,6 +48,7 @@ impl Running {
             repeats_writes: false,
             is_vote_only: false,
             drain_timeout: Duration::from_secs(20),
+            has_default_drain_timeout: false,
             hang_timeout: Duration::from_secs(60),
             replica_lag_ms_max: 250,
             format_level: fulmar_cluster::FormatLevel::NEWEST,

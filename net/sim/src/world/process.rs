@@ -343,6 +343,7 @@ fn cluster_config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Cluste
         repeats_writes: false,
         is_vote_only: setup.voter == Some(launch.machine),
         drain_timeout: Duration::from_millis(DRAIN_MS_MAX),
+        has_default_drain_timeout: false,
         hang_timeout: Duration::from_secs(60),
         replica_lag_ms_max: REPLICA_LAG_MS_MAX,
         format_level: if setup.is_upgraded && is_founder && !launch.is_restart {

@@ -13,7 +13,6 @@
   "layout" (.Values.layout | default "spread")
   "zone" "$(POD_ZONE)"
   "node_dir" "/var/lib/fulmar/node"
-  "drain_timeout" .Values.drainTimeout
   "cluster_secret_file" "/etc/fulmar/cluster/secret"
 }}
 {{- if eq $settings.layout "whole" }}
@@ -26,7 +25,11 @@
 {{- with $ports.memcached }}
 {{- $_ := set $settings ($.Values.tls.existingSecret | empty | ternary "memcached_port" "tls_memcached_port") . }}
 {{- end }}
-{{- $grace := add .Values.drainTimeout 10 }}
+{{- $grace := 21600 }}
+{{- if not (kindIs "invalid" .Values.drainTimeout) }}
+{{- $_ := set $settings "drain_timeout" .Values.drainTimeout }}
+{{- $grace = add .Values.drainTimeout 10 }}
+{{- end }}
 {{- if .Values.snapshots.enabled }}
 {{- $_ := set $settings "snapshot_dir" "/var/lib/fulmar/snapshots" }}
 {{- $grace = add $grace .Values.snapshots.timeout }}

@@ -52,6 +52,9 @@ pub(super) struct Merges {
     incoming: BTreeMap<(Range, Subject, NodeId), incoming::Incoming>,
     backup: backup::Backup,
     keeps_count: u64,
+    steps_count: u64,
+    /// Some merge has had to begin again since the last topology, so further steps may lead nowhere.
+    has_restarted: bool,
     /// Some range may need to know which keys are written.
     is_tracking: bool,
     /// The memory of the changed keys. It may be too high until they are counted again.
@@ -67,6 +70,11 @@ impl Replication {
     /// Whether all members understand merges.
     pub(super) fn can_merge(&self) -> bool {
         self.format_level >= FormatLevel::MERGES && self.limits.changed_keys_bytes_max > 0
+    }
+
+    /// Rises while its merges make progress.
+    pub fn merge_steps_count(&self) -> u64 {
+        self.merges.steps_count
     }
 
     /// Notes that this node was away for so much longer than cached values may be stale.

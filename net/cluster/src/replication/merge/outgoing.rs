@@ -70,7 +70,7 @@ impl Outgoing {
     fn make_request(
         &mut self,
         (copy, subject): (&RangeCopy, Subject),
-        overdue_ms: u64,
+        (overdue_ms, now): (u64, Time),
         store: &dyn MergeStore,
     ) {
         let (request, rest) = match &mut self.stage {
@@ -88,13 +88,17 @@ impl Outgoing {
             Stage::Gaps(cursor) => {
                 let Some(part) = copy.gaps.read(cursor) else {
                     self.stage = Stage::Items(Box::default());
-                    return self.make_request((copy, subject), overdue_ms, store);
+                    return self.make_request((copy, subject), (overdue_ms, now), store);
                 };
                 (Request::Gap, part)
             }
             Stage::Items(reader) => match reader.read(copy.range, store) {
                 entries if !entries.is_empty() => (Request::Items, entries),
                 _ if reader.is_done() => (Request::End, Vec::new()),
+                // The ages of a large shard take longer than a primary waits in silence.
+                _ if store.lacks_ages() && now.ms_since(self.sends_at) >= MERGE_RESEND_MS_MAX => {
+                    (Request::Items, Vec::new())
+                }
                 _ => return,
             },
             Stage::End => (Request::End, Vec::new()),
@@ -124,6 +128,7 @@ impl Replication {
                 .is_some_and(|copy| (copy.decided_primary, copy.term) == (Some(one.to), one.term))
         });
         merges.waiting.clear();
+        merges.has_restarted = false;
         for subject in [Subject::Invalidations, Subject::LateCopy] {
             let all = copies
                 .iter()
@@ -236,6 +241,8 @@ impl Replication {
             }
             one.unmerged_count += u64::from(reply.unmerged_count);
             (one.number, one.sends_at, one.wait_ms) = (one.number + 1, now, MERGE_RESEND_MS);
+            self.merges.has_restarted |= reply.step == Step::Restart;
+            self.merges.steps_count += u64::from(!self.merges.has_restarted);
             match reply.step {
                 Step::Next => one.request = Vec::new(),
                 Step::Repeat => {}
@@ -256,7 +263,7 @@ impl Replication {
         }
         if one.request.is_empty() {
             let copy = self.copies.get(range).expect("it is at home here");
-            one.make_request((copy, subject), self.merges.overdue_ms, store);
+            one.make_request((copy, subject), (self.merges.overdue_ms, now), store);
         }
         // After the end the primary takes this copy no more, so a restart would not find these keys unmerged again.
         if matches!(one.stage, Stage::End) && one.unmerged_count > 0 && now >= one.sends_at {

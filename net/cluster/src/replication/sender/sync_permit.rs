@@ -11,8 +11,8 @@ pub(in crate::replication) struct SyncPermit {
     pub(in crate::replication) holder: Option<(RemoteCore, Range)>,
     /// Number of the last sync begun.
     pub(in crate::replication) last: u64,
-    /// What all syncs have sent.
-    pub(in crate::replication) sent_bytes: u64,
+    /// The bytes that all syncs have sent, plus the steps that found their ages.
+    pub(in crate::replication) progress: u64,
     per_second: u64,
     bytes: i64,
     filled_at: Time,
@@ -64,7 +64,7 @@ impl SyncPermit {
 
     /// Notes that `bytes` bytes of a sync were sent.
     pub(super) fn spend(&mut self, bytes: usize) {
-        self.sent_bytes += bytes as u64;
+        self.progress += bytes as u64;
         self.bytes = self.bytes.saturating_sub_unsigned(bytes as u64);
     }
 }
