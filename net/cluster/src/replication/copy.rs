@@ -51,6 +51,8 @@ pub(super) struct RangeCopy {
     pub(super) announced: Seq,
     /// The log has all its changes after this.
     pub(super) floor: Seq,
+    /// As a primary: its replicas had this write before a branch made it forget their positions.
+    pub(super) saved_until: Seq,
     /// Until it has reached this write, it lacks keys for which there was no room.
     lacks_room_until: Seq,
     /// Entries of the range before this place in the log are from an earlier life of the copy.
@@ -146,6 +148,7 @@ impl RangeCopy {
             head: Seq(0),
             announced: Seq(0),
             floor: Seq(0),
+            saved_until: Seq(0),
             lacks_room_until: Seq(0),
             log_start: LogOffset(0),
             rewound_at: LogOffset(0),

@@ -104,7 +104,7 @@ impl RangeCopy {
         self.assignment = Assignment::Primary {
             start_offset: log_head,
         };
-        self.state = State::Idle;
+        (self.state, self.saved_until) = (State::Idle, start);
         self.completeness = Completeness::Complete;
         (self.freshness, self.is_restored) = (Freshness::Current, false);
         (self.seq, self.head, self.rewound_to) = (start, start, None);

@@ -42,6 +42,10 @@ impl RangeCopy {
 
     /// Makes the invalidations so far ready to be sent.
     fn close_unsaved(&mut self, stays_primary: bool) {
+        self.saved_until = self
+            .unsaved
+            .as_ref()
+            .map_or(self.saved_until, |one| one.after);
         let Some(mut closed) = self.unsaved.take().filter(|one| !one.keys.is_empty()) else {
             return;
         };
@@ -160,7 +164,7 @@ impl Replication {
                     .last_saved(copy.replicas.contains(&one.core().node))
             })
             .fold((copy.seq, self.log.head()), |least, (seq, offset)| {
-                (least.0.min(seq.max(copy.start())), least.1.min(offset))
+                (least.0.min(seq.max(copy.saved_until)), least.1.min(offset))
             })
     }
 
