@@ -150,11 +150,14 @@ impl Replication {
         if !is_same_term {
             copy.announced = Seq(0);
         }
+        // Its primary may have died unnoticed, so a copy that has just returned goes only once that has answered.
+        let may_be_last =
+            was_stale && role == Role::None && copy.is_restorable() && copy.is_of_decided();
         if !is_kept
             && can_merge
             && !is_moved
             && (was_stale || copy.branch.is_none())
-            && copy.may_be_wanted()
+            && (copy.may_be_wanted() || may_be_last)
         {
             copy.state = State::Late { offer: None };
         } else if !is_kept {
