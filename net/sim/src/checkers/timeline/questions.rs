@@ -256,10 +256,14 @@ impl Timeline {
         self.failovers(Range::of(key.as_bytes())).any(|period| {
             // The one replica that has confirmed it may be unable to vote, so that another is promoted.
             let may_be_outvoted = self.setup.replicas > 1
-                && period
+                && (period
                     .faults
                     .iter()
-                    .any(|fault| matches!(fault, FaultKind::CoreStall { .. }));
+                    .any(|fault| matches!(fault, FaultKind::CoreStall { .. }))
+                    || self.had_long_script(&Case::of_key(
+                        key,
+                        write.span.end..read.span.end.min(period.span.end).max(write.span.end),
+                    )));
             let is_safe = is_confirmed
                 && !may_be_outvoted
                 && period.keeps_replicas()
