@@ -60,11 +60,11 @@ fn on_snapshots(rounds: &mut Rounds, numbers_count: u64) {
     ] {
         let mut steps = rounds.begin(name);
         ends.time(|| shard.begin_saving(1, fulmar_shard::snapshot::Format::Plain));
-        while !(steps.time(|| shard.save_some(true, NOW, drop))).expect("it catches up") {
+        while !(steps.time(|| shard.save_some(true, NOW, |_| 0))).expect("it catches up") {
             (0..writes_count)
                 .for_each(|_| write(rng.random_range(0..numbers_count), shard, &placement));
         }
-        ends.time(|| (shard.finish_saving(NOW), shard.end_saving()));
+        ends.time(|| (shard.finish_saving(NOW, |_| 0), shard.end_saving()));
         rounds.end(steps);
     }
     rounds.end(ends);

@@ -68,7 +68,7 @@ impl Database {
     }
 
     /// The database and the range that such a number stands for.
-    pub(crate) const fn of_range(number: u16) -> (Self, u16) {
+    pub const fn of_range(number: u16) -> (Self, u16) {
         let database = (number >> RANGE_BITS).to_le_bytes()[0];
         (Self(database), number & (RANGES_COUNT_MAX - 1))
     }

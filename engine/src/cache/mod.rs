@@ -313,6 +313,15 @@ impl Cache {
         self.index.range_len(range)
     }
 
+    /// Sizes the index for the numbers of items that empty ranges are about to get, in place of those of an earlier call.
+    pub fn expect_items(&mut self, counts: impl IntoIterator<Item = (u16, usize)>) {
+        self.index.expect_nothing();
+        for (range, count) in counts {
+            self.index.expect(range, count);
+        }
+        self.fit_budget();
+    }
+
     /// Whether there are no items.
     pub fn is_empty(&self) -> bool {
         self.len() == 0

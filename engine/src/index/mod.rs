@@ -55,6 +55,8 @@ pub(crate) struct Index {
     pool: Pool,
     entries_count: usize,
     directories_bytes: usize,
+    /// The entries that some ranges are about to get, by their numbers.
+    expected: std::collections::BTreeMap<u16, usize>,
 }
 
 impl Index {
@@ -65,6 +67,7 @@ impl Index {
             pool: Pool::default(),
             entries_count: 0,
             directories_bytes: 0,
+            expected: std::collections::BTreeMap::new(),
         }
     }
 
@@ -147,6 +150,10 @@ impl Index {
         let number = self.databases.range(range).number_of(hash);
         let table = *self.databases.range(range).table(number);
         if let Some(buckets_count) = table.grown() {
+            let buckets_count = match self.expected.get(&range).filter(|_| table.len() == 0) {
+                Some(&count) => self.databases.range(range).buckets_of(number, count),
+                None => buckets_count,
+            };
             let is_grown = self.rebuild(slab, (range, number), buckets_count, items);
             if !is_grown && !table.has_vacant() {
                 return Err(Full);
@@ -161,6 +168,21 @@ impl Index {
         range.count_added();
         self.entries_count += 1;
         Ok(())
+    }
+
+    /// Lets the tables of an empty range begin at the size for so many entries. Growing there would read each item several times.
+    pub(crate) fn expect(&mut self, range: u16, entries_count: usize) {
+        if self.range_len(range) == 0 {
+            self.expected.insert(range, entries_count);
+            let range = self.databases.range_mut(range);
+            self.directories_bytes -= range.heap_bytes();
+            range.divide_for(entries_count);
+            self.directories_bytes += range.heap_bytes();
+        }
+    }
+
+    pub(crate) fn expect_nothing(&mut self) {
+        self.expected.clear();
     }
 
     /// Makes the entry of `from` refer to `to`.
@@ -261,6 +283,7 @@ impl Index {
     pub(crate) fn clear(&mut self, slab: &mut Slab) {
         self.pool.clear(slab);
         self.databases.clear();
+        self.expect_nothing();
         self.entries_count = 0;
         self.directories_bytes = 0;
     }

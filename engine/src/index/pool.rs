@@ -26,6 +26,10 @@ use crate::slab::{LineId, PAGE_LINES, Slab};
 const RUNS_PER_LINE: usize = 4;
 /// How many lines ahead the items are prefetched that tell the owners of runs.
 const LINES_AHEAD: usize = 16;
+/// That pays only for runs of up to so many lines, in the mean.
+const SHORT_RUN_LINES: u16 = 4;
+/// Among more pages, a run goes to the newest if it fits, without a search for a better one.
+const SEARCHED_PAGES_MAX: usize = 64;
 /// A page is emptied when the unused lines exceed this fraction of the used ones by more than a page.
 const UNUSED_DIVISOR: usize = 8;
 
@@ -72,7 +76,11 @@ impl Runs {
             page: page.page,
             line: 0,
             end: usize::from(page.bumped),
-            loaded: 0,
+            loaded: if page.used > page.runs * SHORT_RUN_LINES {
+                PAGE_LINES
+            } else {
+                0
+            },
         }
     }
 
@@ -105,7 +113,7 @@ impl Runs {
                 around.items.prefetch(around.slab, bucket.handle(slot));
             }
         }
-        self.loaded = end;
+        self.loaded = self.loaded.max(end);
     }
 }
 
@@ -158,8 +166,13 @@ impl Pool {
         around: &mut Surroundings<'_, I>,
         count: usize,
     ) -> Option<LineId> {
-        let place = self
-            .roomy(count, usize::MAX)
+        let newest = self
+            .pages
+            .len()
+            .checked_sub(1)
+            .filter(|&last| last >= SEARCHED_PAGES_MAX && self.pages[last].room() >= count);
+        let place = newest
+            .or_else(|| self.roomy(count, usize::MAX))
             .or_else(|| self.packed(around, count, usize::MAX))
             .or_else(|| self.add_page(around.slab))
             .or_else(|| {

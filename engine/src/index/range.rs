@@ -98,6 +98,23 @@ impl RangeIndex {
         self.table(self.number_of(hash))
     }
 
+    /// Gives an empty range the tables for so many entries. They get their buckets with their first entries.
+    pub(super) fn divide_for(&mut self, entries_count: usize) {
+        debug_assert_eq!(self.len(), 0);
+        let count = (entries_count / TABLE_ENTRIES_MEAN_MAX + 1)
+            .clamp(self.tables_count(), TABLES_COUNT_MAX);
+        self.others = vec![Table::default(); count.saturating_sub(INLINE_COUNT)];
+        self.tables_added = u32::try_from(count - 1).expect("few tables");
+    }
+
+    /// The buckets that a table needs once the range has so many entries.
+    pub(super) fn buckets_of(&self, number: usize, entries_count: usize) -> usize {
+        buckets_for(
+            (entries_count >> depth_of(number, self.tables_count()))
+                .min(2 * TABLE_ENTRIES_MEAN_MAX),
+        )
+    }
+
     /// Whether it should get one more table.
     pub(super) fn is_full(&self) -> bool {
         let count = self.tables_count();

@@ -70,13 +70,15 @@ impl Store {
     pub(crate) fn save_some(&mut self) -> bool {
         (self
             .shard
-            .save_some(true, self.now, |block| self.file.extend(block)))
+            .save_some(true, self.now, |block| append(&mut self.file, block)))
         .expect("few writes")
     }
 
     pub(crate) fn finish_saving(&mut self) -> Vec<u8> {
         while !self.save_some() {}
-        let (block, stream) = self.shard.finish_saving(self.now);
+        let stream = self
+            .shard
+            .finish_saving(self.now, |block| append(&mut self.file, block));
         self.shard.end_saving();
         let summary = Summary {
             flash: None,
@@ -88,7 +90,7 @@ impl Store {
             libraries: Vec::new(),
             streams: vec![stream],
         };
-        [std::mem::take(&mut self.file), block, summary.seal(FILE_ID)].concat()
+        [std::mem::take(&mut self.file), summary.seal(FILE_ID)].concat()
     }
 
     pub(crate) fn load(&mut self, file: Vec<u8>) -> Result<(), Damage> {
@@ -140,4 +142,10 @@ impl Store {
         })?;
         Ok(counts)
     }
+}
+
+fn append(file: &mut Vec<u8>, block: Vec<u8>) -> u64 {
+    let offset = file.len() as u64;
+    file.extend(block);
+    offset
 }

@@ -31,7 +31,7 @@ pub(crate) struct Attempt {
     pub(crate) began: Time,
     /// When it began to wait for the writes to flash.
     pub(crate) flushed_at: OnceLock<Time>,
-    pub(crate) bytes_count: AtomicU64,
+    pub(crate) bytes_count: Mutex<u64>,
     /// The cores that have not caught up yet for the first time. Until then the others wait: they would only write
     /// the same keys again and again.
     pub(crate) behind_count: AtomicUsize,
@@ -57,9 +57,17 @@ impl Attempt {
         self.is_closed.load(Relaxed)
     }
 
-    pub(crate) fn append(&self, bytes: Vec<u8>) {
-        self.bytes_count.fetch_add(bytes.len() as u64, Relaxed);
+    /// Returns their offset in the file.
+    pub(crate) fn append(&self, bytes: Vec<u8>) -> u64 {
+        let mut bytes_count = lock(&self.bytes_count);
+        let offset = *bytes_count;
+        *bytes_count += bytes.len() as u64;
         self.file.append(bytes);
+        offset
+    }
+
+    pub(crate) fn bytes_count(&self) -> u64 {
+        *lock(&self.bytes_count)
     }
 
     pub(crate) fn close(&self, ending: Ending) {
@@ -72,7 +80,7 @@ impl Attempt {
     /// Whether more items may be visited. Half of the backlog is for the blocks that the cores are filling.
     pub(crate) fn has_room(&self, budget: &Budget) -> bool {
         // A file that is longer than the memory is racing with writes, and needs the disk's full speed.
-        let bytes_max = match self.bytes_count.load(Relaxed) > budget.limit() as u64 {
+        let bytes_max = match self.bytes_count() > budget.limit() as u64 {
             true => BACKLOG_BYTES_MAX,
             false => backlog_bytes_kept(budget),
         };
@@ -80,7 +88,7 @@ impl Attempt {
     }
 
     pub(crate) fn is_stalled(&self, budget: &Budget, now: Time) -> bool {
-        let appended_bytes = self.bytes_count.load(Relaxed);
+        let appended_bytes = self.bytes_count();
         let backlog_bytes = self.file.backlog_bytes();
         let is_waiting = !self.has_room(budget) || self.is_closed();
         let written_bytes = appended_bytes.saturating_sub(backlog_bytes as u64);

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use fulmar_cluster::{NodeId, RangeSet};
+use fulmar_cluster::{NodeId, RangeSet, ShardIndex};
 use fulmar_engine::Eviction;
 use fulmar_shard::snapshot::{Contents, Damage, Occasion, Summary, read_id};
 use fulmar_shard::{Bug, Shard};
@@ -20,6 +20,8 @@ pub(crate) struct Found {
     pub(super) contents: Option<Contents>,
     /// Only the keys that may not be evicted are loaded.
     pub(super) skips_evictable: bool,
+    /// About all of its items will be loaded.
+    is_likely_whole: bool,
     /// Its values on flash are gone.
     pub(super) lacks_flash: bool,
     /// An earlier process has found that it must not be replaced.
@@ -43,6 +45,7 @@ impl Found {
         let mut found = Self {
             contents: None,
             skips_evictable: false,
+            is_likely_whole: false,
             lacks_flash: false,
             is_kept: false,
             is_expected: (config.snapshots.as_ref())
@@ -69,6 +72,8 @@ impl Found {
             });
         match checked {
             Ok(contents) => {
+                found.is_likely_whole = !found.skips_evictable
+                    && contents.bytes_count() <= config.memory_bytes_max as u64;
                 found.is_kept =
                     host.read(&snapshots.kept_file()).ok() == Some(mark_of(contents.id()));
                 (found.seeds, found.contents) = (contents.summary.seeds, Some(contents));
@@ -86,7 +91,16 @@ impl Found {
     /// Prepares the shards for the records. `flash_id` is that of the node's flash file.
     pub(crate) fn prepare(&mut self, shards: &mut [Shard], flash_id: Option<u64>) {
         if let Some(contents) = &self.contents {
-            (shards.iter_mut()).for_each(|shard| shard.begin_loading(&contents.summary));
+            let count = u16::try_from(shards.len()).expect("few shards");
+            for shard in shards {
+                shard.begin_loading(&contents.summary);
+                if self.is_likely_whole {
+                    let index = shard.index();
+                    shard.expect_items_of(contents, |range| {
+                        ShardIndex::home_of(range, count) == index
+                    });
+                }
+            }
         }
         self.lacks_flash = self.flash().is_some_and(|(id, _)| Some(id) != flash_id);
         if self.lacks_flash {

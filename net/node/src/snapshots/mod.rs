@@ -333,10 +333,7 @@ impl Snapshots {
     /// How much of the present snapshot is read or written.
     pub(crate) fn progress_bytes(&self) -> u64 {
         let state = lock(&self.state);
-        let written = state
-            .attempt
-            .as_ref()
-            .map(|attempt| attempt.bytes_count.load(Relaxed));
+        let written = state.attempt.as_ref().map(|attempt| attempt.bytes_count());
         state
             .load
             .as_ref()

@@ -4,20 +4,29 @@ use std::sync::Arc;
 
 use fulmar_cluster::{Range, RangeSet, ShardIndex};
 use fulmar_engine::flash::Location;
-use fulmar_engine::{Cache, Database, Dictionary, Eviction, Expiry, Freshness, Key, Shares, Time};
+use fulmar_engine::{
+    Arrival, Cache, Database, Dictionary, Eviction, Expiry, Freshness, Key, Shares, Time,
+};
 
+use super::Contents;
 use super::record::{Kind, Record, compressed, location};
 use super::summary::{Occasion, Stream, Summary};
+use super::uses::{USES_LABEL, Use, Uses};
 use crate::change::effect::apply_effect;
 use crate::transfer::{Assembler, ItemRecord};
 use crate::{DelayedFlush, Labels, Now, PREFETCH_KEYS_MAX, Placement, Shard};
+
+/// So a file can't claim more items than it has room for.
+const RECORD_BYTES_MIN: u64 = 4;
 
 /// A record with its shard, and its key there.
 pub struct Placed<'a> {
     /// The shard.
     pub shard: ShardIndex,
-    key: Key<'a>,
+    pub(super) key: Key<'a>,
     pub(super) record: Record<'a>,
+    /// When its item was last used, if it completes one.
+    pub(super) last_use: Option<Use>,
     /// Those of its stream.
     dictionaries: &'a [Arc<Dictionary>],
 }
@@ -92,12 +101,23 @@ impl Stream {
         mut block: &'a [u8],
         placement: &Placement<'_>,
     ) -> Option<Vec<Placed<'a>>> {
-        let mut all = Vec::new();
+        // Beside them, the place among these of each item of the block.
+        let (mut all, mut places) = (Vec::<Placed<'_>>::new(), Vec::<Option<usize>>::new());
         while !block.is_empty() {
             let mut record = Record::decode(&mut block)?;
+            if record.label == USES_LABEL {
+                for (place, last_use) in places.drain(..).zip(Uses::decode(record.body)) {
+                    place
+                        .into_iter()
+                        .for_each(|place| all[place].last_use = Some(last_use));
+                }
+            }
             let mut databases = self.databases.iter().zip((0..).map(Database));
             // A database without items may be beyond those that there are now.
             let found = databases.find(|&(&(label, count), _)| label == record.label && count > 0);
+            if record.kind.is_whole() {
+                places.push(found.map(|_| all.len()));
+            }
             let Some((_, database)) = found else {
                 continue;
             };
@@ -111,6 +131,7 @@ impl Stream {
                 shard,
                 key,
                 record,
+                last_use: None,
                 dictionaries: &self.dictionaries,
             });
         }
@@ -178,6 +199,29 @@ impl Shard {
         }
     }
 
+    /// Sizes its index for a snapshot that is likely to fit. `is_own` tells whether a range is at home here.
+    pub fn expect_items_of(&mut self, contents: &Contents, is_own: impl Fn(Range) -> bool) {
+        let outlines = contents
+            .summary
+            .streams
+            .iter()
+            .filter_map(|stream| stream.outline.as_ref());
+        let mut items_left =
+            usize::try_from(contents.bytes_count() / RECORD_BYTES_MIN).unwrap_or(0);
+        let databases_count = self.cache.databases_count();
+        let own = outlines
+            .flat_map(|one| &one.ranges)
+            .copied()
+            .filter(|&(number, count)| {
+                let (database, range) = Database::of_range(number);
+                items_left = items_left.saturating_sub(count);
+                items_left > 0
+                    && database.0 < databases_count
+                    && Range::from_index(range).is_some_and(&is_own)
+            });
+        self.cache.expect_items(own);
+    }
+
     /// Applies those records of a block that are for this shard.
     pub fn load(&mut self, records: &[Placed<'_>], now: Now) {
         let own: Vec<_> = records
@@ -191,6 +235,7 @@ impl Shard {
                 key,
                 record,
                 dictionaries,
+                last_use,
                 ..
             } in some
             {
@@ -215,6 +260,10 @@ impl Shard {
                         .is_some(),
                     _ => self.load_one((key, has_deadline), record, now),
                 };
+                if let Some(last_use) = last_use {
+                    self.cache
+                        .backdate(key, last_use.recency(now), Arrival::OldestFirst, now.time);
+                }
                 if !is_loaded {
                     self.note_misfit(key, has_deadline, None);
                     self.cache.delete(key, now.time);
@@ -324,6 +373,7 @@ impl Shard {
             self.note_missing_receipts(now);
         }
         self.free_unfinished(|_| true);
+        self.cache.expect_items([]);
         let mut fit = std::mem::take(&mut self.fit);
         fit.end_pass(&mut self.cache);
         if summary.is_none() {

@@ -10,9 +10,11 @@
 mod file;
 mod fit;
 mod load;
+mod outline;
 mod record;
 mod save;
 mod summary;
+mod uses;
 
 pub use self::file::{Blocks, Contents, Damage, Format, ReadAt, encode_header, read_id};
 pub(crate) use self::fit::Fit;

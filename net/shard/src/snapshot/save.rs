@@ -11,8 +11,10 @@ use fulmar_engine::{Cache, Database, Dictionary, Item, Key, Time};
 
 use super::Format;
 use super::file::{BLOCK_HEADER_BYTES, BlockId};
+use super::outline::{Outline, Section};
 use super::record::{Kind, Label, Record, put_compressed, put_location};
 use super::summary::{FLUSH_KEYS, FLUSH_LABEL, Stream};
+use super::uses::{Use, Uses};
 use crate::change::Consumer;
 use crate::change::effect::{changes_attributes, changes_deadline};
 use crate::transfer::attributes::Encoded;
@@ -38,6 +40,9 @@ const REDATED_ENTRY_BYTES: usize = 64;
 const LENGTH_FACTOR_MAX: u64 = 4;
 const LENGTH_SLACK_BYTES: u64 = 256 << 20;
 
+/// A section has about this fraction of the shard's memory, and at least a block.
+const SECTIONS_COUNT: usize = 256;
+
 /// A stream has grown so long that it may never catch up.
 #[derive(Debug)]
 pub struct TooManyWrites;
@@ -62,6 +67,15 @@ pub(crate) struct Saver {
     /// The large values that were stored meanwhile, as far as no longer steps have made up for them.
     stored_bytes: usize,
     body: Vec<u8>,
+    /// That of the item that is being written, and those of the block.
+    item_use: Use,
+    uses: Uses,
+    sections: Vec<Section>,
+    section_bytes: u64,
+    /// With how many sealed bytes the last section is due to end; `None` if the next block begins one.
+    section_end: Option<u64>,
+    /// The block has deletions or effects.
+    has_changes: bool,
 }
 
 impl Saver {
@@ -86,6 +100,7 @@ impl Saver {
         cache.take_withdrawn(|database, key| {
             let label = self.label(database);
             Record::new(Kind::Delete, label, key, &[]).encode(&mut self.block);
+            self.has_changes = true;
             (self.partial).take_if(|(one, partial, _)| *one == label && partial == key);
         });
     }
@@ -118,6 +133,9 @@ impl Saver {
             ..Record::new(kind, label, item.key(), body)
         };
         record.encode(&mut self.block);
+        if kind.is_whole() {
+            self.uses.push(self.item_use);
+        }
         self.partial = (!kind.is_whole()).then(|| (label, item.key().to_vec(), cursor));
     }
 
@@ -137,9 +155,13 @@ impl Saver {
                 if let Some(item) = key.and_then(|key| cache.swept_large(&key)) {
                     self.write_piece(label, &item, cursor, now);
                 }
+                if self.ends_section() {
+                    return;
+                }
                 continue;
             }
-            cache.sweep(items_count, now.time, &mut |database, item, _| {
+            cache.sweep(items_count, now.time, &mut |database, item, recency| {
+                self.item_use = Use::of(recency, now);
                 self.write_piece(self.label(database), &item, ValueCursor::default(), now);
                 self.partial.is_none() && self.block.len() < end
             });
@@ -157,12 +179,37 @@ impl Saver {
         usize::try_from(self.uses_count.saturating_sub(before)).unwrap_or(usize::MAX)
     }
 
-    fn take_block(&mut self) -> Vec<u8> {
+    fn ends_section(&self) -> bool {
+        self.partial.is_none()
+            && self
+                .section_end
+                .is_some_and(|end| self.sealed_bytes + self.block.len() as u64 >= end)
+    }
+
+    fn end_block(&mut self, append: impl FnOnce(Vec<u8>) -> u64) {
+        let ends_section = self.ends_section();
         let mut block = std::mem::replace(&mut self.block, new_block());
+        self.uses.end_block(&mut block);
         self.next_block.seal(&mut block);
-        self.next_block.number += 1;
         self.sealed_bytes += block.len() as u64;
-        block
+        let (offset, has_changes) = (append(block), std::mem::take(&mut self.has_changes));
+        match self
+            .sections
+            .last_mut()
+            .filter(|_| self.section_end.is_some())
+        {
+            Some(section) => section.has_changes |= has_changes,
+            None => {
+                self.sections.push(Section {
+                    block: self.next_block.number,
+                    offset,
+                    has_changes,
+                });
+                self.section_end = Some(self.sealed_bytes + self.section_bytes);
+            }
+        }
+        self.section_end.take_if(|_| ends_section);
+        self.next_block.number += 1;
     }
 
     /// Has the summary tell a large item's deadline; false if writing the item again is cheap enough.
@@ -201,6 +248,7 @@ impl Saver {
         }
         self.write_withdrawn(cache);
         Record::new(Kind::Edit, label, key.bytes(), changes).encode(&mut self.block);
+        self.has_changes = true;
         if let Some((one, partial, cursor)) = &mut self.partial
             && (*one, &partial[..]) == (label, key.bytes())
         {
@@ -283,6 +331,13 @@ impl Shard {
             uses_count: 0,
             stored_bytes: 0,
             body: Vec::new(),
+            item_use: Use::default(),
+            uses: Uses::default(),
+            sections: Vec::new(),
+            section_bytes: (self.cache.stats().pages_in_use * (PAGE_BYTES / SECTIONS_COUNT) as u64)
+                .max(BLOCK_BYTES as u64),
+            section_end: None,
+            has_changes: false,
         });
         saver.take_uses(&self.cache);
         self.cache.sweep_begin();
@@ -297,7 +352,7 @@ impl Shard {
         self.consumers.refresh();
     }
 
-    /// Writes the records that can't wait and, with `takes_step`, some items. Passes a block that is full to `append`.
+    /// Writes the records that can't wait and, with `takes_step`, some items. Passes a block that is full to `append`, which tells its offset.
     /// Returns whether the stream has caught up.
     ///
     /// # Errors
@@ -306,7 +361,7 @@ impl Shard {
         &mut self,
         takes_step: bool,
         now: Now,
-        append: impl FnOnce(Vec<u8>),
+        append: impl FnOnce(Vec<u8>) -> u64,
     ) -> Result<bool, TooManyWrites> {
         let (Some(saver), cache) = (&mut self.consumers.saver, &mut self.cache) else {
             return Ok(false);
@@ -316,8 +371,8 @@ impl Shard {
             true => saver.step(cache, now),
             false => _ = saver.take_uses(cache),
         }
-        if saver.block.len() >= BLOCK_BYTES {
-            append(saver.take_block());
+        if saver.block.len() >= BLOCK_BYTES || saver.ends_section() {
+            saver.end_block(append);
         }
         let memory_bytes = cache.stats().pages_resident * PAGE_BYTES as u64;
         match saver.sealed_bytes > LENGTH_FACTOR_MAX * memory_bytes + LENGTH_SLACK_BYTES {
@@ -326,13 +381,14 @@ impl Shard {
         }
     }
 
-    /// The last block of a stream that has just caught up, and its part of the summary.
+    /// Appends the last block of a stream that has just caught up, and returns its part of the summary.
     ///
     /// # Panics
     /// If there is no stream.
-    pub fn finish_saving(&mut self, now: Now) -> (Vec<u8>, Stream) {
+    pub fn finish_saving(&mut self, now: Now, append: impl FnOnce(Vec<u8>) -> u64) -> Stream {
         let saver = self.consumers.saver.as_mut().expect("it has caught up");
-        let (block, cache) = (saver.take_block(), &self.cache);
+        saver.end_block(append);
+        let cache = &self.cache;
         let labelled = saver.labels.iter().zip((0..).map(Database));
         let mut stream = Stream {
             blocks_count: saver.next_block.number,
@@ -340,6 +396,7 @@ impl Shard {
             databases: { labelled }
                 .map(|(&label, database)| (label, cache.database_len(database) as u64))
                 .collect(),
+            outline: Some(Outline::new(cache, saver.sections.clone())),
             ..Stream::default()
         };
         for (label, bytes) in &saver.redated {
@@ -362,6 +419,6 @@ impl Shard {
             replication.encode_copies(&mut stream.copies);
             self.labels().append_to(&mut stream.copies);
         }
-        (block, stream)
+        stream
     }
 }

@@ -8,6 +8,7 @@ use fulmar_cluster::{NodeId, RANGES_COUNT};
 use fulmar_engine::Dictionary;
 
 use super::Format;
+use super::outline::{OUTLINE_LABEL, Outline};
 use super::record::{Label, number, place_among, put_number, put_text, text};
 use crate::SHARDS_COUNT_MAX;
 
@@ -61,6 +62,8 @@ pub struct Stream {
     pub(super) copies: Vec<u8>,
     /// Its records name these by their places.
     pub(super) dictionaries: Vec<Arc<Dictionary>>,
+    /// `None` if an earlier release wrote it.
+    pub(super) outline: Option<Outline>,
 }
 
 impl Stream {
@@ -181,7 +184,15 @@ impl Stream {
             put_number(items_count, out);
         }
         let deadlines_count: usize = self.deadlines.values().map(BTreeMap::len).sum();
-        put_number(deadlines_count as u64, out);
+        put_number(
+            deadlines_count as u64 + u64::from(self.outline.is_some()),
+            out,
+        );
+        if let Some(outline) = &self.outline {
+            put_number(OUTLINE_LABEL, out);
+            put_text(&outline.encode(), out);
+            put_number(0, out);
+        }
         for (&label, keys) in &self.deadlines {
             for (key, &unix_ms) in keys {
                 put_number(label, out);
@@ -204,6 +215,10 @@ impl Stream {
             let keys = stream.deadlines.entry(number(input)?).or_default();
             keys.insert(text(input)?.to_vec(), number(input)?);
         }
+        stream.outline = stream
+            .deadlines
+            .remove(&OUTLINE_LABEL)
+            .and_then(|keys| Outline::decode(keys.keys().next()?));
         stream.copies = text(input)?.to_vec();
         Some(stream)
     }

@@ -2,7 +2,7 @@
 //! and ends the file there, so that it has a state that existed.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use fulmar_cluster::ShardIndex;
@@ -55,7 +55,7 @@ pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
         let result = (outcome.map_err(|error| describe(&error, dispatcher)))
             .and_then(|()| ending.map_err(str::to_owned))
             .map(|(occasion, unix_ms, items)| {
-                let bytes = attempt.bytes_count.load(Relaxed);
+                let bytes = attempt.bytes_count();
                 let ms = dispatcher.now().time.0 - attempt.began.0;
                 tracing::info!(items, bytes, ms, "saved a snapshot");
                 let stats = &mut state.stats;
@@ -120,7 +120,7 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
         },
         file,
         began: dispatcher.now().time,
-        bytes_count: AtomicU64::new(0),
+        bytes_count: Mutex::new(0),
         overrun_bytes: AtomicUsize::new(0),
         behind_count: AtomicUsize::new(process.cores.len()),
         are_caught_up: process
@@ -213,7 +213,7 @@ impl Writer {
                 true => attempt.overrun_bytes.store(0, Relaxed),
                 false => _ = attempt.overrun_bytes.fetch_add(block.len(), Relaxed),
             }
-            attempt.append(block);
+            attempt.append(block)
         });
         let (least, most) = OVERRUN_BYTES;
         let overrun_max = (process.budget.limit() / OVERRUN_DIVISOR).clamp(least, most);
@@ -270,9 +270,9 @@ impl Attempt {
         let finish = |index| {
             self.changes_count
                 .fetch_add(tokens.shard(index).changes_count(), Relaxed);
-            let (block, stream) = tokens.shard(index).finish_saving(now);
-            self.append(block);
-            stream
+            tokens
+                .shard(index)
+                .finish_saving(now, |block| self.append(block))
         };
         let streams = indices().map(finish).collect();
         // A SAVE that comes later must see that this attempt is closed.
