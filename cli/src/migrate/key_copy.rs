@@ -29,6 +29,7 @@ impl KeyCopy {
                 database,
                 key,
                 deadline,
+                idle_seconds: None,
             },
             payload: None,
         }
@@ -68,6 +69,7 @@ impl KeyCopy {
                         database,
                         key,
                         deadline,
+                        idle_seconds: None,
                     },
                     payload,
                 });

@@ -34,14 +34,22 @@ enum Stage {
 
 pub(super) fn restore<T>(entry: &Entry, payload: &[u8], send: impl FnOnce(&[&[u8]]) -> T) -> T {
     let deadline = entry.deadline.unwrap_or(0).to_string();
-    send(&[
+    let idle = entry
+        .idle_seconds
+        .map(|seconds| seconds.min(u32::MAX.into()).to_string());
+    let mut args: Vec<&[u8]> = vec![
         b"RESTORE",
         &entry.key,
         deadline.as_bytes(),
         payload,
         b"REPLACE",
         b"ABSTTL",
-    ])
+    ];
+    args.extend(
+        idle.iter()
+            .flat_map(|seconds| [b"IDLETIME", seconds.as_bytes()]),
+    );
+    send(&args)
 }
 
 fn is_over(entry: &Entry) -> bool {
@@ -210,9 +218,18 @@ impl<'p> Loader<'p> {
             let reply = self
                 .target
                 .call(&[b"RESTORE", key, b"0", payload, b"APPEND"], is_passing)?;
-            if let Some(error) = error_in(&reply) {
-                self.take_back()?;
-                self.leave_out(&error);
+            match error_in(&reply).as_deref() {
+                // A full target evicts an idle key first, even between its parts.
+                Some("ERR no such key")
+                    if self.entry.idle_seconds > Some(0) && !is_over(&self.entry) =>
+                {
+                    self.stage = Stage::Dropped;
+                }
+                Some(error) => {
+                    self.take_back()?;
+                    self.leave_out(error);
+                }
+                None => {}
             }
         }
         Ok(())

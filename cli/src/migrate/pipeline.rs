@@ -24,6 +24,8 @@ pub(super) struct Pipeline {
     replies: Vec<Value>,
     /// A wait for room was in vain, so there is no other.
     is_full: bool,
+    /// `None` once they have taken too long.
+    pub(super) spent_on_idle_times: Option<Duration>,
 }
 
 /// The text of a reply that is an error.
@@ -75,6 +77,7 @@ impl Pipeline {
             batch_count: 0,
             replies: Vec::new(),
             is_full: false,
+            spent_on_idle_times: Some(Duration::ZERO),
         })
     }
 

@@ -1,7 +1,8 @@
 //! Reads all keys of a server by SCAN and DUMP. Each key is whole, but they are not of one moment.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fulmar_commands::rdb::{self, Entry};
 use redis::{FromRedisValue, Value};
@@ -20,6 +21,9 @@ pub(super) const LARGE_BYTES: usize = 1 << 20;
 /// Bounds on the scans of a changing cluster, and on the wait between two.
 const SCANS_MAX: usize = 10;
 const SETTLING_SECONDS_MAX: usize = 60;
+/// Idle times may take this long, and a microsecond for each key. Only steps that are slower than [`IDLE_STEP_MAX`] count.
+const IDLE_TIMES_MAX: Duration = Duration::from_secs(10);
+const IDLE_STEP_MAX: Duration = Duration::from_millis(100);
 
 /// Sends a command that must succeed.
 pub(super) fn ask<T: FromRedisValue>(server: &mut Pipeline, args: &[&[u8]]) -> Done<T> {
@@ -169,6 +173,33 @@ fn dump_at_owner(server: &mut Pipeline, key: &[u8]) -> Option<Value> {
     })
 }
 
+/// The keys' idle times in seconds, as far as the server tells them. A Fulmar without room for its age table takes very long for that.
+fn idle_times(
+    server: &mut Pipeline,
+    keys: &[Vec<u8>],
+    progress: &Progress,
+) -> Done<Vec<Option<u64>>> {
+    let Some(spent) = server.spent_on_idle_times else {
+        return Ok(vec![None; keys.len()]);
+    };
+    let started = Instant::now();
+    keys.iter()
+        .try_for_each(|key| server.push(&[b"OBJECT", b"IDLETIME", key]))?;
+    let replies = server.finish()?;
+    let allowed = IDLE_TIMES_MAX + Duration::from_micros(progress.total_count.load(Relaxed));
+    server.spent_on_idle_times = Some(spent + started.elapsed().saturating_sub(IDLE_STEP_MAX))
+        .filter(|&spent| spent < allowed);
+    if server.spent_on_idle_times.is_none() {
+        say!(
+            "the server takes too long to tell idle times, so the other keys are copied without them"
+        );
+    }
+    Ok(replies
+        .into_iter()
+        .map(|reply| u64::from_redis_value(reply).ok())
+        .collect())
+}
+
 /// Those of the keys that exist, with their payloads.
 pub(super) fn dump(
     server: &mut Pipeline,
@@ -176,6 +207,8 @@ pub(super) fn dump(
     progress: &Progress,
 ) -> Done<Vec<(Entry, Vec<u8>)>> {
     const NAMES: [&[u8]; 2] = [b"PTTL", b"DUMP"];
+    // Before DUMP, which may count as a use.
+    let idle_times = idle_times(server, keys, progress)?;
     let asked_ms = unix_ms();
     for key in keys {
         NAMES
@@ -183,7 +216,7 @@ pub(super) fn dump(
             .try_for_each(|name| server.push(&[name, key]))?;
     }
     let (mut replies, mut values) = (server.finish()?.into_iter(), Vec::new());
-    for key in keys {
+    for (key, idle_seconds) in keys.iter().zip(idle_times) {
         let mut both = [(); 2].map(|()| replies.next().expect("two were sent"));
         let mut asked_ms = asked_ms;
         if both
@@ -206,6 +239,7 @@ pub(super) fn dump(
                     database: server.database(),
                     key: key.clone(),
                     deadline: (ttl >= 0).then(|| asked_ms.saturating_add(ttl)),
+                    idle_seconds,
                 };
                 values.push((entry, payload));
             }

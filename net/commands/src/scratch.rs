@@ -117,10 +117,11 @@ impl Scratch {
                 }
             }
         }
-        Ok(self
-            .shard
-            .end_loading(Some(&contents.summary), self.now)
-            .dropped_count)
+        let loaded = self.shard.end_loading(Some(&contents.summary), self.now);
+        while let Some(cache) = self.shard.engine(0).filter(|cache| cache.lacks_ages()) {
+            cache.fill_age_table(usize::MAX, self.now.time);
+        }
+        Ok(loaded.dropped_count)
     }
 
     /// The number of its keys.
@@ -155,7 +156,10 @@ impl Scratch {
     }
 
     fn entry_of(&self, database: Database, item: &Item<'_>) -> Entry {
+        let cache = self.shard.cache();
+        let recency = cache.recency(&cache.key(item.key()).in_database(database), self.now.time);
         Entry {
+            idle_seconds: recency.map(|recency| recency.unused_ms() / 1_000),
             database: database.0.into(),
             key: item.key().to_vec(),
             deadline: (item.deadline()).map(|at| self.now.unix_ms.saturating_add_unsigned(at.0)),

@@ -230,6 +230,7 @@ fn export(store: &mut Store, dialect: Dialect) -> Vec<u8> {
             database: 0,
             key: key.into(),
             deadline,
+            idle_seconds: None,
         };
         if let Some(payload) = reply.get(start..reply.len() - 2) {
             writer.add(&entry, payload).expect("it is valid");

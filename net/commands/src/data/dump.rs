@@ -127,13 +127,13 @@ fn dump_collection(call: &mut Call<'_>, kind: CollectionType, len: usize, bytes:
     call.keys.free(payload)
 }
 
-/// Its options for idle time and frequency are checked and ignored.
+/// FREQ is checked and ignored.
 fn restore(call: &mut Call<'_>) -> Replied {
     if matches!(call.args[4..], [option] if is(option, b"APPEND")) {
         return append(call);
     }
     let (mut replaces, mut is_absolute) = (false, false);
-    let (mut has_idle_time, mut has_frequency) = (false, false);
+    let (mut idle_seconds, mut has_frequency) = (None, false);
     let mut options = call.args[4..].iter();
     while let Some(option) = options.next() {
         let mut number = || integer(options.next().ok_or(CommandError::Syntax)?);
@@ -142,11 +142,8 @@ fn restore(call: &mut Call<'_>) -> Replied {
         } else if is(option, b"ABSTTL") {
             is_absolute = true;
         } else if is(option, b"IDLETIME") && !has_frequency {
-            has_idle_time = true;
-            if number()? < 0 {
-                return Err(CommandError::RestoreIdleTime);
-            }
-        } else if is(option, b"FREQ") && !has_idle_time {
+            idle_seconds = Some(u64::try_from(number()?).or(Err(CommandError::RestoreIdleTime))?);
+        } else if is(option, b"FREQ") && idle_seconds.is_none() {
             has_frequency = true;
             if !(0..=255).contains(&number()?) {
                 return Err(CommandError::RestoreFrequency);
@@ -196,6 +193,11 @@ fn restore(call: &mut Call<'_>) -> Replied {
         true => _ = call.keys.entry(call.args[1]).delete(),
         false => call.keys.entry(call.args[1]).report(KeyEvent::Restore),
     }
+    if let Some(seconds @ 1..) = idle_seconds {
+        call.keys
+            .entry(call.args[1])
+            .backdate(fulmar_engine::Recency::idle(seconds.saturating_mul(1_000)));
+    }
     call.reply_ok()
 }
 
@@ -208,7 +210,7 @@ fn append(call: &mut Call<'_>) -> Replied {
     entry
         .peek_collection(kind)?
         .ok_or(CommandError::NoSuchKey)?;
-    let bytes_max = entry.value_bytes_max();
+    let (bytes_max, recency) = (entry.value_bytes_max(), entry.recency());
     entry.edit_collection(kind, KeyEvent::Restore, |edit| {
         collections::decode(
             form,
@@ -217,6 +219,9 @@ fn append(call: &mut Call<'_>) -> Replied {
             edit,
         )
     })?;
+    if let Some(recency) = recency {
+        entry.backdate(recency);
+    }
     call.reply_ok()
 }
 

@@ -246,6 +246,22 @@ impl<'s, 'k> Entry<'s, 'k> {
         self.shard.report(event, &self.key);
     }
 
+    /// How recently it was used, if it was [backdated](Self::backdate) in the last seconds.
+    pub fn recency(&self) -> Option<fulmar_engine::Recency> {
+        self.shard.cache.recency(&self.key, self.now.time)
+    }
+
+    /// Makes a key that was just written count as used earlier, also at its replicas.
+    pub fn backdate(&mut self, recency: fulmar_engine::Recency) {
+        self.shard.cache.fill_age_table(0, self.now.time);
+        self.shard.cache.backdate(
+            &self.key,
+            recency,
+            fulmar_engine::Arrival::Unordered,
+            self.now.time,
+        );
+    }
+
     // --- strings ---
 
     /// Peeks at its value.

@@ -17,6 +17,7 @@ pub use self::reader::{read, read_libraries, read_payload};
 pub use self::values::is_stream;
 pub use self::writer::{Dialect, Writer, Written};
 
+const IDLE_TIME: u8 = 248;
 const DEADLINE_MS: u8 = 252;
 const DATABASE: u8 = 254;
 const END: u8 = 255;
@@ -32,6 +33,8 @@ pub struct Entry {
     pub key: Vec<u8>,
     /// In Unix milliseconds.
     pub deadline: Option<i64>,
+    /// For how long it has not been used, if that is known.
+    pub idle_seconds: Option<u64>,
 }
 
 /// What a file has.

@@ -7,7 +7,7 @@ use fulmar_protocol::command::number::parse_i64;
 
 use super::input::{Input, Taken};
 use super::values::{Values, pass_module_data};
-use super::{DATABASE, DEADLINE_MS, Damage, END, Entry, Record, VALKEY_VERSION};
+use super::{DATABASE, DEADLINE_MS, Damage, END, Entry, IDLE_TIME, Record, VALKEY_VERSION};
 use crate::data::dump::forms::LIBRARY;
 use crate::data::dump::payload::unseal;
 use crate::data::dump::restore_libraries;
@@ -17,7 +17,6 @@ const TEMPLATE: u8 = 242;
 const ATTACHMENTS: u8 = 243;
 const SLOT_SIZES: u8 = 244;
 const MODULE_DATA: u8 = 247;
-const IDLE_TIME: u8 = 248;
 const FREQUENCY: u8 = 249;
 const PROPERTY: u8 = 250;
 const DATABASE_SIZES: u8 = 251;
@@ -50,6 +49,7 @@ pub fn read<E: From<Damage>>(
             DEADLINE_SECONDS => {
                 entry.deadline = Some(1_000 * i64::from(u32::from_le_bytes(input.array()?)));
             }
+            IDLE_TIME => entry.idle_seconds = Some(input.number()?),
             LIBRARY => take(Record::Library(&input.text()?))?,
             PROPERTY => {
                 let (name, value) = (input.text()?, input.text()?);
@@ -65,7 +65,7 @@ pub fn read<E: From<Damage>>(
                 entry.key = input.text()?;
                 take(Record::Key(&entry))?;
                 values.read(form, take)?;
-                entry.deadline = None;
+                (entry.deadline, entry.idle_seconds) = (None, None);
             }
         }
     }
@@ -144,7 +144,6 @@ fn pass(mark: u8, version: u16, input: &mut Input<'_>) -> Taken<()> {
         MODULE_DATA => input.numbers(3).and_then(|()| pass_module_data(input)),
         SLOT_SIZES => input.numbers(3),
         DATABASE_SIZES => input.numbers(2),
-        IDLE_TIME => input.numbers(1),
         FREQUENCY => input.byte().map(drop),
         form => Err(Damage::Unknown {
             form,

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use crc::{Digest, Table};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{DATABASE, DEADLINE_MS, END, Entry};
+use super::{DATABASE, DEADLINE_MS, END, Entry, IDLE_TIME};
 use crate::arguments::Parsed;
 use crate::data::dump::collections::for_each_timed_field;
 use crate::data::dump::forms::{HASH, SORTED_SET, STREAMS, TIMED_HASH, VALKEY_TIMED_HASH};
@@ -94,6 +94,10 @@ impl<W: Write> Writer<W> {
         }
         if let Some(unix_ms) = entry.deadline {
             head.extend([DEADLINE_MS].into_iter().chain(unix_ms.to_le_bytes()));
+        }
+        if let Some(seconds) = entry.idle_seconds {
+            head.push(IDLE_TIME);
+            write_number(seconds, &mut head);
         }
         let new_form = match (form, self.dialect) {
             (TIMED_HASH, Dialect::Common) => HASH,
