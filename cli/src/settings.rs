@@ -238,6 +238,9 @@ pub(crate) struct Settings {
     /// may not be evicted]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_MAX_AGE")]
     snapshot_max_age: Option<u32>,
+    /// Answer at once after a start: evictable keys miss until they are loaded, the most recently used first
+    #[arg(long, env = "FULMAR_SERVE_WHILE_LOADING")]
+    serve_while_loading: bool,
     /// Sample keys and requests for PREFIXES and the live page [default: yes]
     #[arg(long, value_name = "WHEN", env = "FULMAR_SAMPLING")]
     sampling: Option<Switch>,

@@ -38,6 +38,10 @@ pub(crate) enum SettingsError {
     NoTcp,
     #[error("--snapshot-every and --snapshot-max-age need --snapshot-dir")]
     NoSnapshotDirectory,
+    #[error(
+        "--serve-while-loading is for a single server with --snapshot-dir; in a cluster the other nodes serve meanwhile"
+    )]
+    NothingToServeWhileLoading,
     #[error("--flash-size and --flash-write-limit need --flash-dir")]
     NoFlashDirectory,
     #[error("--flash-dir needs a --flash-size of at least {0}")]

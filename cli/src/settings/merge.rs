@@ -53,6 +53,7 @@ impl Settings {
             snapshot_dir: self.snapshot_dir.or(file.snapshot_dir),
             snapshot_every: self.snapshot_every.or(file.snapshot_every),
             snapshot_max_age: self.snapshot_max_age.or(file.snapshot_max_age),
+            serve_while_loading: self.serve_while_loading || file.serve_while_loading,
             sampling: self.sampling.or(file.sampling),
             prefix_separators: self.prefix_separators.or(file.prefix_separators),
             hot_key_rps: self.hot_key_rps.or(file.hot_key_rps),

@@ -9,6 +9,9 @@ use super::{Settings, SettingsError};
 impl Settings {
     /// An empty directory name turns them off.
     pub(super) fn snapshot_config(&self) -> Result<Option<SnapshotConfig>, SettingsError> {
+        if self.serve_while_loading && (self.cluster || self.snapshot_dir.is_none()) {
+            return Err(SettingsError::NothingToServeWhileLoading);
+        }
         let Some(directory) = &self.snapshot_dir else {
             return match self.snapshot_every.or(self.snapshot_max_age) {
                 Some(_) => Err(SettingsError::NoSnapshotDirectory),
@@ -22,6 +25,7 @@ impl Settings {
             // Backup scripts ask for it by CONFIG GET, from another working directory.
             directory: std::path::absolute(directory).unwrap_or_else(|_| directory.clone()),
             every: (every > 0).then(|| seconds(every)),
+            serves_while_loading: self.serve_while_loading,
             has_default_age: self.snapshot_max_age.is_none(),
             age_max: self
                 .snapshot_max_age

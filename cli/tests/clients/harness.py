@@ -191,7 +191,7 @@ def fulmar_command(binary, options):
     command += ["--http-port", str(free_port() if http_port is None else http_port)]
     for name, value in options.items():
         if value is not None:
-            command += ["--" + name.replace("_", "-"), str(value)]
+            command += ["--" + name.replace("_", "-"), *([] if value is True else [str(value)])]
     return command
 
 

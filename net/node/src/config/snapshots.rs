@@ -17,6 +17,8 @@ pub struct SnapshotConfig {
     pub age_max: Duration,
     /// The operator has not set that. Then it grows with the time that saving takes, and does not hold for protected keys.
     pub has_default_age: bool,
+    /// A single server answers for evictable keys before they are all loaded.
+    pub serves_while_loading: bool,
 }
 
 impl SnapshotConfig {
@@ -61,6 +63,7 @@ mod tests {
                 every: None,
                 age_max: SnapshotConfig::GRACE,
                 has_default_age,
+                serves_while_loading: false,
             };
             config.age_max_for(400_000).as_secs()
         });

@@ -428,7 +428,13 @@ impl fmt::Display for Seconds {
 impl Persistence {
     /// The section of INFO.
     pub(super) fn write(&self, changes_count: u64, out: &mut String) -> fmt::Result {
-        field(out, "loading", u8::from(self.loading.is_some()))?;
+        // Some clients send nothing while this is 1.
+        field(
+            out,
+            "loading",
+            u8::from(self.loading.is_some() && !self.is_serving_early),
+        )?;
+        field(out, "async_loading", u8::from(self.is_serving_early))?;
         if let Some((bytes, all)) = self.loading {
             field(out, "loading_total_bytes", all)?;
             field(out, "loading_loaded_bytes", bytes)?;

@@ -10,6 +10,10 @@ use crate::admin::{is_queued, permit};
 use crate::client::state::ClientState;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Event};
+use crate::forward::gather::SELECT;
+
+/// A longer transaction is not searched for SELECT again with each command.
+const SEARCHED_QUEUE_MAX: usize = 64;
 
 impl Client {
     #[cold]
@@ -28,7 +32,16 @@ impl Client {
         if context.dispatcher.process().snapshots.is_loading()
             && !spec.flags.contains(Flags::LOADING)
         {
-            return Err(CommandError::Loading.into());
+            let process = context.dispatcher.process();
+            let early = process.snapshots.early.get().ok_or(CommandError::Loading)?;
+            // It could be refused halfway.
+            if spec.scope == Scope::Script && context.dispatcher.scripts.may_write(spec, args) {
+                return Err(CommandError::Loading.into());
+            }
+            let may_select = self.transaction.commands_count() > SEARCHED_QUEUE_MAX
+                || self.transaction.any_queued(|spec, _| spec.id == SELECT);
+            let database = (!may_select).then_some(self.state.database);
+            early.admit((spec, args), database, context.dispatcher.placement())?;
         }
         if self.checks.has_lost_database && (spec.is_on_data() || spec.id == CommandId::EXEC) {
             return Err(CommandError::DatabaseClosed.into());

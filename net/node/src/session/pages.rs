@@ -30,7 +30,7 @@ fn unready(process: &Process) -> Option<String> {
     if process.is_draining() {
         return Some(r#"{"status":"draining"}"#.to_owned());
     }
-    if process.snapshots.is_loading() {
+    if process.snapshots.is_loading() && process.snapshots.early().is_none() {
         return Some(r#"{"status":"loading"}"#.to_owned());
     }
     let shared = process.cluster.as_ref()?;

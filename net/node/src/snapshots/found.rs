@@ -20,6 +20,8 @@ pub(crate) struct Found {
     pub(super) contents: Option<Contents>,
     /// Only the keys that may not be evicted are loaded.
     pub(super) skips_evictable: bool,
+    /// Clients are served while it is loaded.
+    pub(super) serves_early: bool,
     /// About all of its items will be loaded.
     is_likely_whole: bool,
     /// Its values on flash are gone.
@@ -45,6 +47,7 @@ impl Found {
         let mut found = Self {
             contents: None,
             skips_evictable: false,
+            serves_early: false,
             is_likely_whole: false,
             lacks_flash: false,
             is_kept: false,
@@ -72,8 +75,19 @@ impl Found {
             });
         match checked {
             Ok(contents) => {
-                found.is_likely_whole = !found.skips_evictable
-                    && contents.bytes_count() <= config.memory_bytes_max as u64;
+                found.is_likely_whole =
+                    !found.skips_evictable && contents.bytes_count() <= config.memory_bytes_max;
+                let summary = &contents.summary;
+                found.serves_early = snapshots.serves_while_loading
+                    && !summary.has_delayed_flush()
+                    && policies
+                        .iter()
+                        .any(|one| one.may_lose(!summary.has_lasting_items()));
+                if snapshots.serves_while_loading && !found.serves_early {
+                    tracing::warn!(
+                        "clients wait for the snapshot, since any key may be protected from eviction, or a flush_all is pending"
+                    );
+                }
                 found.is_kept =
                     host.read(&snapshots.kept_file()).ok() == Some(mark_of(contents.id()));
                 (found.seeds, found.contents) = (contents.summary.seeds, Some(contents));

@@ -6,6 +6,7 @@
 //! Each core works on its own shard in its turns. The first core also begins and ends an attempt to save.
 
 pub(crate) mod attempt;
+pub(crate) mod early;
 pub(crate) mod found;
 pub(crate) mod load;
 pub(crate) mod stats;
@@ -13,7 +14,7 @@ pub(crate) mod watchdog;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use fulmar_cluster::RangeSet;
@@ -23,6 +24,7 @@ use fulmar_shard::snapshot::Occasion;
 use fulmar_shard::{Account, Budget, Charge, Now};
 
 use self::attempt::Attempt;
+use self::early::Early;
 pub(crate) use self::found::Found;
 use self::load::Load;
 use self::stats::Persistence;
@@ -50,6 +52,10 @@ pub(crate) struct Snapshots {
     /// No long command begins before this time, since a snapshot is catching up with the last ones.
     pub(crate) closing_until_ms: AtomicU64,
     pub(super) is_loading: AtomicBool,
+    /// See [`Found::serves_early`].
+    pub(super) serves_early: bool,
+    /// Set once that has begun.
+    pub(super) early: OnceLock<Early>,
 
     pub(super) state: Mutex<State>,
 }
@@ -131,6 +137,8 @@ impl Snapshots {
             skips_evictable: found.skips_evictable,
             lacks_flash: found.lacks_flash,
             is_kept: found.is_kept,
+            serves_early: found.serves_early,
+            early: OnceLock::new(),
             closing_until_ms: AtomicU64::new(0),
             is_active: AtomicBool::new(load.is_some()),
             is_loading: AtomicBool::new(load.is_some()),
@@ -174,6 +182,20 @@ impl Snapshots {
     #[inline]
     pub(crate) fn is_loading(&self) -> bool {
         self.is_loading.load(Relaxed)
+    }
+
+    /// While a snapshot is loaded: who says which commands may run, if any may.
+    #[inline]
+    pub(crate) fn early(&self) -> Option<&Early> {
+        self.is_loading().then(|| self.early.get())?
+    }
+
+    /// Lets clients in while this snapshot is loaded.
+    pub(crate) fn serve_early(&self, early: Early, host: &dyn Host) {
+        self.config
+            .iter()
+            .for_each(|config| found::mark_used(config, host));
+        self.early.get_or_init(|| early);
     }
 
     /// # Errors
@@ -279,7 +301,8 @@ impl Snapshots {
     pub(crate) fn save_last(&self) -> bool {
         let mut state = lock(&self.state);
         match state.last {
-            Last::Planned if state.is_file_current() => {
+            // Once clients may have written, it finishes loading and then saves.
+            Last::Planned if state.is_file_current() && self.early.get().is_none() => {
                 state.last = Last::Over { has_failed: false }
             }
             Last::Planned => {
@@ -356,6 +379,7 @@ impl Snapshots {
         Persistence {
             is_on: self.config.is_some(),
             loading: state.load.as_ref().map(|load| load.progress()),
+            is_serving_early: self.early().is_some(),
             is_saving: state.attempt.is_some() || state.is_wanted,
             failure: state.failure.clone(),
             ..state.stats.clone()

@@ -7,6 +7,8 @@ pub struct Persistence {
     pub is_on: bool,
     /// While one is loaded: the bytes so far, and those of the file.
     pub loading: Option<(u64, u64)>,
+    /// Whether clients are served meanwhile.
+    pub is_serving_early: bool,
     /// The items that were loaded at the start.
     pub loaded_items: u64,
     /// Whether one is being written.

@@ -159,15 +159,18 @@ pub struct Contents {
 }
 
 /// Reads the blocks of one stream.
+#[derive(Clone)]
 pub struct Blocks {
     offset: u64,
     next: BlockId,
+    /// The number behind its last block.
+    end: u64,
 }
 
 /// The stream, the length and the checksum of the block at `offset`, which must end by `end`.
 fn read_block_header(file: &dyn ReadAt, offset: u64, end: u64) -> Result<(u16, u32, u32), Damage> {
     let mut bytes = [0; BLOCK_HEADER_BYTES];
-    let room = (end - offset).checked_sub(bytes.len() as u64);
+    let room = end.saturating_sub(offset).checked_sub(bytes.len() as u64);
     let room = room.ok_or(Damage::At(offset))?;
     file.read_at(offset, &mut bytes)?;
     let bytes = &mut &bytes[..];
@@ -229,8 +232,9 @@ impl Contents {
     /// A reader for each stream.
     pub fn streams(&self) -> impl Iterator<Item = Blocks> {
         (0..SUMMARY_STREAM)
-            .take(self.summary.streams.len())
-            .map(|stream| Blocks {
+            .zip(&self.summary.streams)
+            .map(|(stream, summary)| Blocks {
+                end: summary.blocks_count,
                 offset: HEADER_BYTES,
                 next: BlockId {
                     file: self.id,
@@ -247,6 +251,23 @@ impl Blocks {
         self.offset
     }
 
+    /// The number of its next block.
+    pub(super) fn number(&self) -> u64 {
+        self.next.number
+    }
+
+    /// Gives its blocks from a section on to another reader.
+    pub(super) fn split_off(&mut self, section: &super::outline::Section) -> Self {
+        Self {
+            offset: section.offset,
+            next: BlockId {
+                number: section.block,
+                ..self.next
+            },
+            end: std::mem::replace(&mut self.end, section.block),
+        }
+    }
+
     /// The number of its stream.
     pub fn stream(&self) -> usize {
         self.next.stream.into()
@@ -257,7 +278,7 @@ impl Blocks {
     /// # Errors
     /// A block is damaged or missing.
     pub fn next(&mut self, contents: &Contents, records: &mut Vec<u8>) -> Result<bool, Damage> {
-        if self.next.number == contents.summary.streams[self.stream()].blocks_count {
+        if self.next.number >= self.end {
             return Ok(false);
         }
         for _ in 0..SKIPPED_MAX {

@@ -39,6 +39,8 @@ pub enum Pass {
 /// What has not fitted into a shard.
 #[derive(Default)]
 pub(crate) struct Fit {
+    /// Then there is only one pass.
+    pub(super) is_beside_clients: bool,
     passes_count: usize,
     oversized: Vec<Name>,
     takes_only_protected: bool,
@@ -161,7 +163,7 @@ impl Shard {
 
     /// The pass that should follow this one, if any.
     pub fn wanted_pass(&self) -> Option<Pass> {
-        self.fit.wanted
+        self.fit.wanted.filter(|_| !self.fit.is_beside_clients)
     }
 
     /// Forgets what it has loaded, for another pass.

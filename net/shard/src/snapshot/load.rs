@@ -14,7 +14,9 @@ use super::summary::{Occasion, Stream, Summary};
 use super::uses::{USES_LABEL, Use, Uses};
 use crate::change::effect::apply_effect;
 use crate::transfer::{Assembler, ItemRecord};
-use crate::{DelayedFlush, Labels, Now, PREFETCH_KEYS_MAX, Placement, Shard};
+use crate::{
+    Cause, Change, DelayedFlush, Effect, Labels, Now, PREFETCH_KEYS_MAX, Placement, Shard,
+};
 
 /// So a file can't claim more items than it has room for.
 const RECORD_BYTES_MIN: u64 = 4;
@@ -23,7 +25,8 @@ const RECORD_BYTES_MIN: u64 = 4;
 pub struct Placed<'a> {
     /// The shard.
     pub shard: ShardIndex,
-    pub(super) key: Key<'a>,
+    /// The key.
+    pub key: Key<'a>,
     pub(super) record: Record<'a>,
     /// When its item was last used, if it completes one.
     pub(super) last_use: Option<Use>,
@@ -199,6 +202,12 @@ impl Shard {
         }
     }
 
+    /// Clients use it from now on, so its items come [`Backwards`](super::Backwards), and loading never starts over.
+    pub fn serve_while_loading(&mut self, now: Now) {
+        self.fit.is_beside_clients = true;
+        self.receipts.forget_until(now.cluster_time());
+    }
+
     /// Sizes its index for a snapshot that is likely to fit. `is_own` tells whether a range is at home here.
     pub fn expect_items_of(&mut self, contents: &Contents, is_own: impl Fn(Range) -> bool) {
         let outlines = contents
@@ -261,8 +270,19 @@ impl Shard {
                     _ => self.load_one((key, has_deadline), record, now),
                 };
                 if let Some(last_use) = last_use {
+                    let arrival = if self.fit.is_beside_clients {
+                        Arrival::NewestFirst
+                    } else {
+                        Arrival::OldestFirst
+                    };
                     self.cache
-                        .backdate(key, last_use.recency(now), Arrival::OldestFirst, now.time);
+                        .backdate(key, last_use.recency(now), arrival, now.time);
+                    // A client may have seen it missing.
+                    self.consumers.emit(
+                        || Change::Key(key, Cause::Replication, Effect::Whole),
+                        &mut self.cache,
+                        now.time,
+                    );
                 }
                 if !is_loaded {
                     self.note_misfit(key, has_deadline, None);
@@ -366,17 +386,17 @@ impl Shard {
         }
     }
 
-    /// Ends the loading of the snapshot with this summary. `None`: it is damaged, so nothing of it stays.
+    /// Ends the loading of the snapshot with this summary. `None`: it is damaged, so nothing of it stays, unless clients have used it.
     pub fn end_loading(&mut self, summary: Option<&Summary>, now: Now) -> Loaded {
         // A follower gets them from its primary.
-        if self.replica.is_none() {
+        if self.replica.is_none() && !self.fit.is_beside_clients {
             self.note_missing_receipts(now);
         }
         self.free_unfinished(|_| true);
         self.cache.expect_items([]);
         let mut fit = std::mem::take(&mut self.fit);
         fit.end_pass(&mut self.cache);
-        if summary.is_none() {
+        if summary.is_none() && !fit.is_beside_clients {
             self.forget_loaded();
         }
         let is_restored =
@@ -394,7 +414,9 @@ impl Shard {
             true => self.cache.flush_database(Database::FIRST),
             false => {}
         }
-        self.cache.reset_stats();
+        if !fit.is_beside_clients {
+            self.cache.reset_stats();
+        }
         self.compression
             .iter()
             .for_each(|own| own.learner.add(self.cache.dictionaries()));

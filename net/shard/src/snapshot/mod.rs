@@ -7,6 +7,7 @@
 //! ```
 //! docs/internals/snapshots.md has the format.
 
+mod backwards;
 mod file;
 mod fit;
 mod load;
@@ -16,6 +17,7 @@ mod save;
 mod summary;
 mod uses;
 
+pub use self::backwards::{Backwards, NOTED_KEY_BYTES, key_id};
 pub use self::file::{Blocks, Contents, Damage, Format, ReadAt, encode_header, read_id};
 pub(crate) use self::fit::Fit;
 pub use self::fit::Pass;

@@ -86,6 +86,21 @@ impl Summary {
         highest.map_or(0, |number| number + 1)
     }
 
+    /// Whether it may have items without a deadline.
+    pub fn has_lasting_items(&self) -> bool {
+        self.streams.iter().any(|stream| {
+            stream
+                .outline
+                .as_ref()
+                .is_none_or(|one| one.lasting_count > 0)
+        })
+    }
+
+    /// Whether a `flush_all` was yet to take effect.
+    pub fn has_delayed_flush(&self) -> bool {
+        self.flush_unix_ms()[1].is_some()
+    }
+
     /// How long it took to write; 0 if an earlier release wrote it.
     pub fn saving_ms(&self) -> u64 {
         let mut all = self.streams.iter();

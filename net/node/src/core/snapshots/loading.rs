@@ -1,4 +1,4 @@
-//! Loads a snapshot. Each core reads some of its streams, a block in each turn, while clients get LOADING.
+//! Loads a snapshot. Each core reads some of its streams, a block in each turn, while clients get LOADING or are [served early](crate::snapshots::early).
 //!
 //! When memory is short, the streams advance together. Otherwise the old items of a fast one would take the room of
 //! the others' new items.
@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use fulmar_cluster::{Range, RangeSet, ShardIndex};
 use fulmar_engine::Time;
-use fulmar_shard::snapshot::{Blocks, Damage, Pass, Placed};
+use fulmar_shard::snapshot::{Backwards, Blocks, Damage, Pass, Placed};
 use fulmar_shard::{Account, Charge, ShardMask, Writes};
 
 use super::work::{Pace, take_all};
@@ -17,6 +17,7 @@ use crate::locks::lock;
 use crate::process::Process;
 use crate::shards::token::Tokens;
 use crate::snapshots::Restored;
+use crate::snapshots::early::Early;
 use crate::snapshots::found::{KEPT, report_refusal};
 use crate::snapshots::load::Load;
 
@@ -24,11 +25,19 @@ const LOG_MS: u64 = 2_000;
 /// How often a block waits for busy shards that may have room for it.
 const WAITS_MAX: u32 = 32;
 
+/// The reading of one stream.
+struct Stream {
+    blocks: Blocks,
+    /// It takes the place of `blocks` if clients are served early.
+    backwards: Option<Backwards>,
+    items_count: u64,
+}
+
 /// A core's part.
 pub(super) struct Reader {
     load: Arc<Load>,
-    /// Its unfinished streams with their items so far; the last is being read. `None` once it has reported its end.
-    streams: Option<Vec<(Blocks, u64)>>,
+    /// Its unfinished streams; the last is being read. `None` once it has reported its end.
+    streams: Option<Vec<Stream>>,
     block: Vec<u8>,
     /// The shards that have yet to get their records of that.
     unapplied: Option<ShardMask>,
@@ -42,8 +51,14 @@ impl Reader {
     pub(super) fn new(load: Arc<Load>, dispatcher: &Dispatcher<'_>) -> Self {
         let (core, count) = (dispatcher.core(), dispatcher.process().cores.len());
         let own = load.contents.streams().skip(core).step_by(count);
+        let serves_early = dispatcher.process().snapshots.serves_early;
+        let stream = |blocks: Blocks| Stream {
+            backwards: serves_early.then(|| Backwards::new(blocks.clone(), &load.contents)),
+            blocks,
+            items_count: 0,
+        };
         Self {
-            streams: Some(own.map(|blocks| (blocks, 0)).collect()),
+            streams: Some(own.map(stream).collect()),
             block: Vec::new(),
             unapplied: None,
             waits_count: 0,
@@ -58,7 +73,13 @@ impl Reader {
     }
 
     pub(super) fn turn(&mut self, dispatcher: &Dispatcher<'_>) -> Pace {
-        let now = dispatcher.now();
+        let (now, snapshots) = (dispatcher.now(), &dispatcher.process().snapshots);
+        if snapshots.serves_early && snapshots.early.get().is_none() {
+            if dispatcher.core() == 0 {
+                self.serve_early(dispatcher);
+            }
+            return Pace::Soon;
+        }
         let pace = self.step(dispatcher).unwrap_or_else(|damage| {
             lock(&self.load.damage).get_or_insert(damage);
             self.load.is_abandoned.store(true, Ordering::Relaxed);
@@ -84,6 +105,18 @@ impl Reader {
         pace
     }
 
+    fn serve_early(&self, dispatcher: &Dispatcher<'_>) {
+        let (process, summary) = (dispatcher.process(), &self.load.contents.summary);
+        if let Some(mut tokens) = take_all(dispatcher) {
+            tokens.for_each(|shard| shard.serve_while_loading(dispatcher.now()));
+            dispatcher.scripts.restore_libraries(&summary.libraries);
+            process.snapshots.serve_early(
+                Early::new(summary, &process.budget, process.config.eviction),
+                &*process.host,
+            );
+        }
+    }
+
     /// Applies a block of its slowest stream, as far as the shards are free.
     fn step(&mut self, dispatcher: &Dispatcher<'_>) -> Result<Pace, Damage> {
         let (process, load, now) = (dispatcher.process(), &*self.load, dispatcher.now());
@@ -91,26 +124,45 @@ impl Reader {
             return Ok(Pace::Soon);
         };
         if self.unapplied.is_none() {
-            streams.sort_by_key(|(blocks, _)| std::cmp::Reverse(load.position(blocks.stream())));
+            streams.sort_by_key(|one| std::cmp::Reverse(load.position(one.blocks.stream())));
+            let noted_bytes: usize = streams
+                .iter()
+                .flat_map(|one| &one.backwards)
+                .map(Backwards::heap_bytes)
+                .sum();
+            self.memory.set(self.block.capacity() + noted_bytes);
         }
-        let Some((blocks, items_count)) = streams.last_mut() else {
+        let Some(Stream {
+            blocks,
+            backwards,
+            items_count,
+        }) = streams.last_mut()
+        else {
             return Ok(Pace::Now);
         };
         let stream = blocks.stream();
         if self.unapplied.is_none() {
             if load.is_ahead(stream, &process.budget) {
                 return Ok(Pace::Soon);
-            } else if !blocks.next(&load.contents, &mut self.block)? {
+            }
+            let has_block = match backwards {
+                Some(backwards) => backwards.next(&load.contents, &mut self.block)?,
+                None => blocks.next(&load.contents, &mut self.block)?,
+            };
+            if !has_block {
                 load.set_position(stream, u64::MAX);
                 streams.pop();
                 return Ok(Pace::Now);
             }
             self.waits_count = 0;
-            self.memory.set(self.block.capacity());
         }
         let records =
             load.contents.summary.streams[stream].place(&self.block, dispatcher.placement());
         let mut records = records.ok_or_else(|| Damage::At(blocks.offset()))?;
+        let early = process.snapshots.early();
+        if let Some((backwards, early)) = backwards.as_mut().zip(early) {
+            backwards.select(&mut records, |record| early.defer(record));
+        }
         leave_out_unusable(&mut records, load, process);
         let shards =
             (self.unapplied).get_or_insert_with(|| records.iter().map(|one| one.shard).collect());
@@ -128,6 +180,9 @@ impl Reader {
                 let _reserve = process
                     .budget
                     .claim(Writes::Freeing(0), tokens.shard(index));
+                if let Some(early) = early {
+                    early.leave_out_hidden(index, &mut records);
+                }
                 load.apply(&records, tokens.shard(index), now);
             }
             !tokens.holds(index)
@@ -137,8 +192,10 @@ impl Reader {
             *items_count =
                 items_count.saturating_add_signed(records.iter().map(Placed::items_count).sum());
             load.set_position(stream, *items_count);
-            load.read_bytes
-                .fetch_add(self.block.len() as u64, Ordering::Relaxed);
+            if backwards.as_ref().is_none_or(Backwards::is_loading) {
+                load.read_bytes
+                    .fetch_add(self.block.len() as u64, Ordering::Relaxed);
+            }
         }
         Ok(self.unapplied.map_or(Pace::Now, |_| Pace::Soon))
     }
@@ -204,7 +261,9 @@ impl Reader {
             }
         }
         let ms = dispatcher.now().time.0 - self.load.began.0;
-        if let Some(damage) = &damage {
+        if let Some((damage, _)) = damage.as_ref().zip(snapshots.early()) {
+            tracing::error!("the rest of the snapshot is not loaded, because {damage}. {KEPT}");
+        } else if let Some(damage) = &damage {
             report_refusal(config, &damage.to_string(), host);
         } else {
             dispatcher.scripts.restore_libraries(&summary.libraries);
@@ -271,6 +330,9 @@ impl Reader {
             snapshots.note_serving(host);
         }
         snapshots.is_loading.store(false, Ordering::Relaxed);
+        if let Some(early) = snapshots.early.get() {
+            early.end();
+        }
     }
 }
 

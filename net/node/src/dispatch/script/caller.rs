@@ -198,6 +198,13 @@ impl Caller<'_, '_, '_> {
         if spec.keys_in(args).any(|key| key.len() > ARGUMENT_BYTES_MAX) {
             return Err(CommandError::KeyTooLong.into());
         }
+        if let Some(early) = process.snapshots.early().filter(|_| spec.is_on_data()) {
+            early.admit(
+                (spec, args),
+                Some(self.shards.database),
+                &self.shards.placement,
+            )?;
+        }
         // Most commands have one key, which is hashed only once.
         let only = spec.has_one_key.then(|| args.get(1)).flatten();
         let only = only.map(|key| self.shards.place(key));
