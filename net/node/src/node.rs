@@ -125,6 +125,13 @@ impl Node {
             .min(room)
     }
 
+    /// Whether the reserve has at most one page left.
+    pub fn lacks_reserve(&self) -> bool {
+        let budget = &self.process.budget;
+        budget.available() + budget.reserve_bytes().cast_signed()
+            < (2 * fulmar_engine::limits::PAGE_BYTES).cast_signed()
+    }
+
     /// The memory of its connections and links.
     pub fn connection_bytes(&self) -> u64 {
         self.process.total(|counters| &counters.connection_bytes)

@@ -446,7 +446,8 @@ impl Budget {
             || !self.is_claimed(held) && !self.admits(Writes::Storing(0), shares, held)
     }
 
-    pub(super) fn reserve_bytes(&self) -> usize {
+    /// The memory that is kept for writes which must not fail on a full server.
+    pub fn reserve_bytes(&self) -> usize {
         if self.has_reserve() {
             bounded_reserve(self.limit() / RESERVE_DIVISOR, self.limit())
         } else {

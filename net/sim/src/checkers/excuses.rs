@@ -40,7 +40,7 @@ excuses! {
     FailedStore: "reference/memcached.md", "a `set` that finds no memory removes the old value";
     FailedGuardStore: "reference/guard.md", "a store that finds no memory lets one more caller compute";
     FullMemory: "reference/memory.md", "Writes that need memory get `OOM`.";
-    FirstTtl: "known-issues.md", "get `OOM` for a key without a TTL once that reserve is used up";
+    UsedUpReserve: "reference/memory.md", "and the like use it, and get `OOM` only when it is gone";
     LongReply: "reference/memory.md", "`OOM`, and nothing is removed; ask for less at a time";
     FullDisk: "tasks/back-up.md", "Each failure is logged with its cause, and the previous snapshot stays.";
     Unavailable: "reference/differences.md", "follows moving keys for up to 3 s, then gets `TRYAGAIN`";

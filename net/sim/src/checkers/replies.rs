@@ -19,8 +19,8 @@ const PIPELINE_US_MAX: u64 = 5_000 * MS;
 pub(crate) struct Traits {
     /// Redis would refuse it, too, when memory is full.
     pub(crate) stores: bool,
-    /// It is a `GETEX` that sets a TTL.
-    pub(crate) may_add_ttl: bool,
+    /// It stores nothing new, but its item may need another chunk.
+    pub(crate) needs_reserve: bool,
     /// Its reply may be longer than all memory.
     pub(crate) asks_too_much: bool,
     /// It may write and reply with more than a receipt holds.
@@ -159,8 +159,8 @@ pub(crate) fn check_errors(
             excuse(Excuse::LongReply, traits.asks_too_much)
                 || is_full()
                 || excuse(
-                    Excuse::FirstTtl,
-                    traits.may_add_ttl && timeline.was_full(case),
+                    Excuse::UsedUpReserve,
+                    traits.needs_reserve && timeline.lacked_reserve(case),
                 )
         }
         (_, Some("BUSY")) => has_long_script(),

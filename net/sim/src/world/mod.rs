@@ -91,6 +91,11 @@ fn note_load(
     if node.has_long_script() {
         timeline.scripting.add(machine, now..now + 2 * MS);
     }
+    if node.lacks_reserve() {
+        timeline
+            .without_reserve
+            .add(machine, now..now + 2 * INSPECT_US);
+    }
     if node.free_bytes() < FULL_BYTES {
         timeline.full.add(machine, now..now + 2 * INSPECT_US);
     }

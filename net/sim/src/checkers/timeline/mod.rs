@@ -45,6 +45,8 @@ pub(crate) struct Timeline {
     pub(crate) stalled: Spans,
     pub(crate) busy: Spans,
     pub(crate) full: Spans,
+    /// Its reserve had no page left.
+    pub(crate) without_reserve: Spans,
     /// It ran a long script.
     pub(crate) scripting: Spans,
     /// When each start of a node has reported its nth failover that may have torn transactions.
@@ -79,6 +81,7 @@ impl Timeline {
             stalled: Spans::default(),
             busy: Spans::default(),
             full: Spans::default(),
+            without_reserve: Spans::default(),
             scripting: Spans::default(),
             evicted_at: BTreeMap::new(),
             invalidated_at: BTreeMap::new(),

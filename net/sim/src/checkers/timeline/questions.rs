@@ -144,7 +144,14 @@ impl Timeline {
         ) > 0
     }
 
-    /// How long those nodes were busy, and as long again: slow clients rest, and replicas catch up.
+    /// Whether a primary of its keys had used up its reserve.
+    pub(crate) fn lacked_reserve(&self, case: &Case) -> bool {
+        self.without_reserve
+            .us(self.holders(case, false), &case.extended(1).span)
+            > 0
+    }
+
+    /// How long its client's node and those with its keys were busy, and as long again: slow clients rest, and replicas catch up.
     pub(crate) fn busy_us(&self, case: &Case) -> u64 {
         let with_rest = case.extended(case.span.end - case.span.start).span;
         2 * self
