@@ -51,6 +51,8 @@ pub enum Bug {
     EvictsForLongReply,
     /// XREADGROUP, SMOVE and RENAME get OOM when memory is full.
     RefusesDrainWhenFull,
+    /// A copied item counts as just used.
+    ForgetsAges,
     /// Approximate trimming keeps a hundred entries of any size.
     TrimsByCountOnly,
     /// A snapshot begins a large value with a long key again whenever its TTL changes.

@@ -125,6 +125,11 @@ impl Node {
             .min(room)
     }
 
+    /// The time by its own clock.
+    pub fn time(&self) -> fulmar_engine::Time {
+        fulmar_engine::Time(self.process.host.boot_ms())
+    }
+
     /// Whether the reserve has at most one page left.
     pub fn lacks_reserve(&self) -> bool {
         let budget = &self.process.budget;

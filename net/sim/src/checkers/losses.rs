@@ -20,6 +20,8 @@ pub(crate) struct Losses {
     /// Some node has counted lost ranges, or has said at its exit that it gave some up.
     pub(crate) is_reported: bool,
     pub(crate) is_snapshot_damaged: bool,
+    /// When all copies and snapshots had the witnesses.
+    pub(crate) written_at: Option<u64>,
     /// The witnesses that were seen in a complete copy since a process last ended: on which machine, and when.
     pub(crate) seen: BTreeMap<String, (usize, u64)>,
 }

@@ -12,6 +12,7 @@ pub(crate) mod invalidations;
 pub(crate) mod losses;
 pub(crate) mod memory;
 pub(crate) mod messages;
+pub(crate) mod order;
 mod queues;
 pub(crate) mod reference;
 pub(crate) mod replicas;

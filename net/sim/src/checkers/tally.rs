@@ -6,7 +6,7 @@ use std::fmt;
 use super::excuses::Excuse;
 
 /// The checkers, and how many verdicts each must give in a hundred seeds. That is about a tenth of the usual.
-const VERDICTS_MIN: [(&str, u64); 28] = [
+const VERDICTS_MIN: [(&str, u64); 29] = [
     ("batches", 1_000),
     ("counters", 500),
     ("dictionaries", 300),
@@ -22,6 +22,7 @@ const VERDICTS_MIN: [(&str, u64); 28] = [
     ("members", 1_000),
     ("memory", 6_000),
     ("messages", 4_000),
+    ("order", 100),
     ("queues", 100),
     ("reference", 1_000),
     ("replicas", 9),

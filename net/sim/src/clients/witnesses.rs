@@ -21,12 +21,16 @@ pub(super) async fn write(client: &mut Client) -> Option<()> {
         "0"
     ]);
     connection.pipeline(&commands).await?;
+    let mut are_saved = true;
     for machine in (0..setup.cores.len()).filter(|_| setup.snapshot_ms.is_some()) {
-        client
+        are_saved &= client
             .connect_to(machine, Port::Resp)?
             .call(command!["SAVE"])
-            .await?;
+            .await?
+            .text()
+            == b"OK";
     }
+    client.scene.checkers().losses.written_at = are_saved.then(|| client.scene.kernel.now());
     Some(())
 }
 

@@ -20,7 +20,7 @@ use crate::clients::Workload;
 use fulmar_cluster::coordinator::timing::LOADING_WAIT_MS;
 
 /// The bugs that this simulator must find. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
-pub const BUGS: [(Bug, &str); 34] = [
+pub const BUGS: [(Bug, &str); 35] = [
     (Bug::WritesIntoOpenCut, "Transfers"),
     (Bug::WaitsForQuorumForEver, ""),
     (Bug::WaitsAddUp, ""),
@@ -51,6 +51,7 @@ pub const BUGS: [(Bug, &str); 34] = [
     (Bug::HidesLackOfRoom, "Filler"),
     (Bug::IgnoresMinimums, "Filler"),
     (Bug::ForgetsInvalidations, "Partition"),
+    (Bug::ForgetsAges, "eviction: Lru, tenant_policy: None"),
     (Bug::ReservesNoShards, "Crowd"),
     (Bug::IgnoresIntents, "Crowd"),
     (Bug::IgnoresLateCopies, "loads_after_crash: true"),

@@ -1,7 +1,7 @@
 //! Looks at all nodes, ten times a second.
 
 use super::{INSPECT_US, REFERENCE, World};
-use crate::checkers::{memory, require, settling};
+use crate::checkers::{Case, memory, order, require, settling};
 use crate::kernel::Due;
 
 /// The engines are checked at one in this many inspections, since that is slow.
@@ -11,6 +11,14 @@ impl World<'_> {
     pub(super) fn inspect(&mut self) {
         let (scene, now) = (&*self.scene, self.scene.kernel.now());
         scene.kernel.lock().after(INSPECT_US, Due::Inspect);
+        let written_at = scene.checkers().losses.written_at;
+        let unused = written_at
+            .map(|at| Case {
+                keys: None,
+                machines: 0,
+                span: at..now,
+            })
+            .filter(|case| order::applies(case, &scene.checkers().timeline));
         for (machine, process) in self.processes[..REFERENCE].iter_mut().enumerate() {
             let Some(process) = process else { continue };
             if !scene.checkers().timeline.is_calm() {
@@ -22,6 +30,9 @@ impl World<'_> {
                 memory::check_limit(process, &stats)?;
                 memory::check_told(process, machine, &checkers.timeline, now)
             });
+            if let Some(case) = &unused {
+                scene.judge("order", |_, _| order::check(process, machine, case));
+            }
             // Its count shows that nodes learn more than once.
             if stats.dictionaries_count > 1 && stats.shards.engine.compressed_items > 0 {
                 scene.judge("dictionaries", |_, _| {

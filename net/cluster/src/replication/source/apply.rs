@@ -87,7 +87,9 @@ impl Source {
             return;
         }
         match entry.kind {
-            EntryKind::Recency(next) => return self.recency = Some(next),
+            EntryKind::Recency(next) => {
+                return self.recency = (!Bug::ForgetsAges.is_on()).then_some(next);
+            }
             EntryKind::Fetched => return self.is_fetch_answered = true,
             EntryKind::ValueAbort { lane } => return self.stages.abort(lane, context.store),
             EntryKind::EditPart { changes } => {
