@@ -1,0 +1,108 @@
+"""The order of use outlasts copies, restarts, exports and imports."""
+
+import os
+import tempfile
+import time
+
+from checks import check
+from cluster import Cluster
+from harness import require, wait_until
+from keeping.data import adding, frames, loaded, send_all
+from keeping.migration import tool
+
+ONCE = {"shards": (1,), "only": "fulmar"}
+DAY = 86_400
+
+
+def existing(link, keys):
+    return [key for key, reply in zip(keys, frames(link, (("EXISTS", key) for key in keys)), strict=True) if reply == b":1\r\n"]
+
+
+def write(link, prefix, count):
+    """Strings and hashes."""
+    send_all(link, (("HSET", f"{prefix}{n}", "f", os.urandom(950)) if n % 4 == 0 else ("SET", f"{prefix}{n}", os.urandom(1_000))
+                    for n in range(count)))
+
+
+def fill_and_read(link, count):
+    """Returns how many keys fit, and the fifth of them that was read."""
+    write(link, "old:", count)
+    kept = existing(link, [f"old:{n}" for n in range(count)])
+    popular = kept[len(kept) // 5::4]
+    time.sleep(0.7)
+    for _ in range(2):
+        send_all(link, (("TOUCH", key) for key in popular))
+        frames(link, (("HGET", key, "f") if int(key[4:]) % 4 == 0 else ("GET", key) for key in popular))
+        time.sleep(0.4)
+    return len(kept), popular
+
+
+def require_kept(link, popular):
+    count = len(existing(link, popular))
+    require(count >= 0.95 * len(popular), f"{count} of the {len(popular)} most recently read keys are left")
+
+
+@check(timeout=90, **ONCE)
+def a_rebuild_keeps_the_read_keys(context):
+    with Cluster(context, 3, max_memory="24MiB") as cluster, cluster.nodes[0].connect() as link:
+        room, popular = fill_and_read(link, 32_000)
+        cluster.nodes[2].kill()
+        cluster.wait_ready(owners=2)
+        write(link, "new:", room // 4)
+        require_kept(link, popular)
+
+
+@check(timeout=60, **ONCE)
+def a_restart_keeps_what_s3_fifo_has_learned(context):
+    flags = {"snapshot_dir": tempfile.mkdtemp(), "max_memory": "16MiB", "eviction": "allkeys-s3-fifo"}
+    with context.serve(**flags) as server, loaded(server.port) as link:
+        room, popular = fill_and_read(link, 16_000)
+    with context.serve(**flags) as server, loaded(server.port) as link:
+        write(link, "new:", 2 * room)
+        require_kept(link, popular)
+
+
+def restore_aged(link):
+    """Keys of all kinds, each a day older than the one before."""
+    send_all(link, [("SET", "short", 1), ("SET", "long", "x" * 300_000), *adding("hash", "small", range(3), 9),
+                    *adding("zset", "large", range(9_000), 60)])
+    ages = {key: DAY * days for days, key in enumerate(("short", "long", "small", "large"), 1)}
+    # Under other names, since replicas hear of the reads only later.
+    send_all(link, [("RESTORE", f"old:{key}", 0, link.ok("DUMP", key), "IDLETIME", age) for key, age in ages.items()])
+    return {f"old:{key}": age for key, age in ages.items()}
+
+
+def require_ages(link, ages, what):
+    found = {key: link.ok("OBJECT", "IDLETIME", key) for key in ages}
+    require(all(abs(found[key] - age) < 600 for key, age in ages.items()), f"{what}: {found}")
+
+
+@check(timeout=60, **ONCE)
+def files_keep_idle_times(context):
+    folder = tempfile.mkdtemp()
+    with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
+        ages = restore_aged(link)
+        tool(context, server.port, "export", f"{folder}/dump.rdb")
+    with context.serve(snapshot_dir=folder, shards=2) as server, loaded(server.port) as link:
+        require_ages(link, ages, "after a restart")
+        for name in ("dump.rdb", "cache.snapshot"):
+            link.ok("FLUSHALL")
+            tool(context, server.port, "import", f"{folder}/{name}")
+            require_ages(link, ages, name)
+
+
+@check(timeout=90, **ONCE)
+def replicas_get_idle_times(context):
+    """The first with the writes, and the next by a full sync."""
+    with Cluster(context, 3, layout="whole") as cluster:
+        def role(node):
+            return next((one["primaries"], one["replicas"]) for one in node.status()["members"] if cluster.node_at(one["host"], one["port"]) is node)
+        standby, replica, primary = sorted(cluster.nodes, key=role)
+        with primary.connect() as link:
+            ages = restore_aged(link)
+        primary.terminate()
+        wait_until(lambda: role(standby) == (0, 2_048), 30, "the standby is filled")
+        replica.terminate()
+        wait_until(lambda: role(standby) == (2_048, 0), 30, "the standby leads")
+        with standby.connect() as link:
+            require_ages(link, ages, "after two drains")

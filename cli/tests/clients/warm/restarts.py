@@ -1,0 +1,47 @@
+"""A node that restarts is waited for, and gets only what has changed."""
+
+import os
+import time
+
+from checks import check
+from cluster import Cluster
+from harness import require, wait_until
+from keeping.data import send_all
+from keeping.nodes import start_with_snapshots
+
+ONCE = {"shards": (1,), "only": "fulmar"}
+COUNT, SIZE = 12_000, 3_000
+
+
+def received_bytes(node):
+    return int(node.info("stats")["total_net_input_bytes"])
+
+
+@check(timeout=120, **ONCE)
+def copies_that_were_rebuilt_are_not_sent_back(context):
+    """Meanwhile one key in a hundred is written a hundred times."""
+    with Cluster(context, 3, start=False, compression="off") as cluster:
+        start_with_snapshots(cluster)
+        first, _, third = cluster.nodes
+        with first.connect() as link:
+            send_all(link, (("SET", n, os.urandom(SIZE)) for n in range(COUNT)))
+            third.terminate()
+            third.server.wait(30)
+            cluster.wait_ready(owners=2)
+            send_all(link, (("SET", n % 120, os.urandom(SIZE)) for n in range(COUNT)))
+        third.start()
+        cluster.wait_ready()
+        cluster.verify()
+        share = received_bytes(third) / (COUNT * SIZE * 2 / 3)
+        context.note(f"it received {share:.1%} of its data")
+        require(share < 0.25, "it was filled anew")
+
+
+@check(timeout=120, **ONCE)
+def the_status_tells_the_time_left(context):
+    with Cluster(context, 2) as cluster:
+        cluster.operator("rebalance", "--limit", 8)
+        cluster.make_node().start()
+        wait_until(lambda: "seconds_left" in cluster.nodes[0].status()["moves"], 30, "there is an estimate")
+        time.sleep(0.5)
+        require("% filled, about" in (text := cluster.operator("status")), text)
