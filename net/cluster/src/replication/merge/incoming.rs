@@ -103,8 +103,10 @@ impl Replication {
     ) -> Result<Reply, ReplicationError> {
         let own = self.copies.get(range).expect("it is at home here");
         one.cursor = match (request, &mut one.copy) {
+            // It has those writes, and no late copy from another side can undo them.
             (Request::Invalidate(Some((term, seq))), _)
-                if own.history.end_of(term, own.seq) >= Some(seq) =>
+                if own.history.end_of(term, own.seq) >= Some(seq)
+                    && own.gaps.iter().all(|gap| gap.until <= term.term) =>
             {
                 0
             }
