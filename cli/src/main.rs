@@ -11,6 +11,7 @@ mod ping;
 mod plan;
 #[cfg(test)]
 mod reference;
+mod restart;
 mod settings;
 mod share;
 mod size;
@@ -121,7 +122,8 @@ fn ignore_service_link(flag: Arg) -> Arg {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::read(env::args_os());
+    let words = Vec::from_iter(env::args_os());
+    let arguments = Arguments::read(words.clone());
     if let Err(error) = hidden::hide_arguments(&["--requirepass", "--password"]) {
         eprintln!(
             "fulmar: other users can see the password in the process list ({error}); give it in a file"
@@ -152,7 +154,7 @@ fn main() -> ExitCode {
     let log = started.as_ref().unwrap_or(&settings).start_log();
     let ended = started
         .map_err(Box::from)
-        .and_then(|started| serve(settings, started, &log));
+        .and_then(|started| serve(&words, settings, started, &log));
     match (ended, log.format) {
         (Ok(losses), _) if losses.has_failed_to_save => return ExitCode::from(NOT_SAVED),
         (Ok(losses), _) if losses.drain.is_some() => return ExitCode::from(GAVE_UP),
@@ -172,7 +174,12 @@ fn environment() -> Settings {
 }
 
 /// Runs a server, and returns what it lost by stopping. `started` is `settings` merged with the configuration file.
-fn serve(settings: Settings, started: Settings, log: &Arc<Log>) -> Result<Losses, Box<dyn Error>> {
+fn serve(
+    words: &[OsString],
+    settings: Settings,
+    started: Settings,
+    log: &Arc<Log>,
+) -> Result<Losses, Box<dyn Error>> {
     let config = started.resolve();
     let mut config = config.map_err(|error| settings.locate(error))?;
     started.warn_of_padded_password();
@@ -180,6 +187,7 @@ fn serve(settings: Settings, started: Settings, log: &Arc<Log>) -> Result<Losses
     config.log = Some(log.clone());
     let mut reloader = Reloader::new(settings, started)?;
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
+    let mut stops = Signals::new([SIGINT, SIGTERM])?;
     let server = Server::start(config)?;
     let summary = server.summary();
     let status = status(summary);
@@ -210,6 +218,13 @@ fn serve(settings: Settings, started: Settings, log: &Arc<Log>) -> Result<Losses
             shutdown.hurry();
         })?;
     server.wait_for_drain();
+    if let Some(shards) = server.wanted_shards() {
+        server.join()?;
+        return match stops.pending().next() {
+            Some(_) => Ok(Losses::default()),
+            None => Err(restart::with_shards(words, shards).into()),
+        };
+    }
     notify::stopping();
     // After a second signal the loss is what the operator asked for. It is only logged.
     let losses = server.join()?;

@@ -77,6 +77,11 @@ impl Node {
         self.process.snapshots.is_loading()
     }
 
+    /// If it stops because its snapshot's protected keys don't fit: the number of shards with which they did.
+    pub fn wanted_shards(&self) -> Option<u16> {
+        self.process.snapshots.wanted_shards.get().copied()
+    }
+
     /// Whether its last snapshot could not be written. The cores must have ended.
     pub fn has_failed_to_save(&self) -> bool {
         self.process.snapshots.has_last_failed()

@@ -1,12 +1,13 @@
 """A node that restarts is waited for, and gets only what has changed."""
 
 import os
+import tempfile
 import time
 
 from checks import check
 from cluster import Cluster
-from harness import require, wait_until
-from keeping.data import send_all
+from harness import free_port, require, wait_until
+from keeping.data import frames, loaded, send_all
 from keeping.nodes import start_with_snapshots
 
 ONCE = {"shards": (1,), "only": "fulmar"}
@@ -45,3 +46,17 @@ def the_status_tells_the_time_left(context):
         wait_until(lambda: "seconds_left" in cluster.nodes[0].status()["moves"], 30, "there is an estimate")
         time.sleep(0.5)
         require("% filled, about" in (text := cluster.operator("status")), text)
+
+
+@check(timeout=90, **ONCE)
+def more_shards_lose_no_protected_key(context):
+    flags = {"snapshot_dir": tempfile.mkdtemp(), "max_memory": "48MiB", "eviction": "noeviction", "port": free_port()}
+    with context.serve(**flags) as server, loaded(server.port) as link:
+        frames(link, [("SET", n, os.urandom(n % 6_000)) for n in range(20_000)])
+        count = link.ok("DBSIZE")
+    for memory, shards in (("48MiB", 1), ("96MiB", 8)):
+        with context.serve(**flags | {"shards": 8, "max_memory": memory}) as server:
+            wait_until(lambda: " of the snapshot's " in server.output("stderr"), 60, "it has loaded")
+            with loaded(server.port) as link:
+                require(link.ok("DBSIZE") == count < 20_000, server.log_tail())
+                require(b"\nshards:%d\r" % shards in link.ok("INFO"), f"it has not {shards} shards")

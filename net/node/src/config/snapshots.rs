@@ -19,6 +19,8 @@ pub struct SnapshotConfig {
     pub has_default_age: bool,
     /// A single server answers for evictable keys before they are all loaded.
     pub serves_while_loading: bool,
+    /// The host starts the node again if it [wants fewer shards](crate::Node::wanted_shards).
+    pub may_restart: bool,
 }
 
 impl SnapshotConfig {
@@ -59,6 +61,7 @@ mod tests {
     fn only_the_default_age_allows_for_the_time_of_saving() {
         let seconds = [true, false].map(|has_default_age| {
             let config = SnapshotConfig {
+                may_restart: false,
                 directory: "any".into(),
                 every: None,
                 age_max: SnapshotConfig::GRACE,

@@ -79,15 +79,9 @@ impl Found {
                     !found.skips_evictable && contents.bytes_count() <= config.memory_bytes_max;
                 let summary = &contents.summary;
                 found.serves_early = snapshots.serves_while_loading
-                    && !summary.has_delayed_flush()
-                    && policies
-                        .iter()
-                        .any(|one| one.may_lose(!summary.has_lasting_items()));
-                if snapshots.serves_while_loading && !found.serves_early {
-                    tracing::warn!(
-                        "clients wait for the snapshot, since any key may be protected from eviction, or a flush_all is pending"
-                    );
-                }
+                    && reason_to_wait(summary, policies, config.shards)
+                        .inspect(|why| tracing::warn!("clients wait for the snapshot, since {why}"))
+                        .is_none();
                 found.is_kept =
                     host.read(&snapshots.kept_file()).ok() == Some(mark_of(contents.id()));
                 (found.seeds, found.contents) = (contents.summary.seeds, Some(contents));
@@ -122,6 +116,19 @@ impl Found {
                 "the snapshot's values on flash are left out: they need the same file in --flash-dir, and the same --flash-size"
             );
         }
+    }
+}
+
+/// Why no client can be served while a snapshot is loaded.
+fn reason_to_wait(summary: &Summary, policies: &[Eviction], shards: u16) -> Option<&'static str> {
+    let protects = |policy: &Eviction| !policy.may_lose(!summary.has_lasting_items());
+    if summary.has_delayed_flush() {
+        Some("a flush_all is pending")
+    } else if policies.iter().all(protects) {
+        Some("any key may be protected from eviction")
+    } else {
+        (summary.streams.len() < shards.into() && policies.iter().any(protects))
+            .then_some("its protected keys may not fit more shards")
     }
 }
 

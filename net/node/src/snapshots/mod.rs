@@ -56,6 +56,8 @@ pub(crate) struct Snapshots {
     pub(super) serves_early: bool,
     /// Set once that has begun.
     pub(super) early: OnceLock<Early>,
+    /// See [`Node::wanted_shards`](crate::Node::wanted_shards).
+    pub(crate) wanted_shards: OnceLock<u16>,
 
     pub(super) state: Mutex<State>,
 }
@@ -139,6 +141,7 @@ impl Snapshots {
             is_kept: found.is_kept,
             serves_early: found.serves_early,
             early: OnceLock::new(),
+            wanted_shards: OnceLock::new(),
             closing_until_ms: AtomicU64::new(0),
             is_active: AtomicBool::new(load.is_some()),
             is_loading: AtomicBool::new(load.is_some()),

@@ -204,6 +204,11 @@ impl Server {
         self.system.wait_for_stopping();
     }
 
+    /// See [`Node::wanted_shards`].
+    pub fn wanted_shards(&self) -> Option<u16> {
+        self.node.wanted_shards()
+    }
+
     /// Waits until all cores have ended.
     ///
     /// # Errors

@@ -304,6 +304,7 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
 pub(super) fn snapshot_config(setup: &Setup, every_ms: u64) -> SnapshotConfig {
     SnapshotConfig {
         serves_while_loading: false,
+        may_restart: false,
         directory: "snapshots".into(),
         every: (every_ms > 0).then(|| Duration::from_millis(every_ms)),
         has_default_age: setup.restores_protected_keys(),

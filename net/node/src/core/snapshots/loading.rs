@@ -216,6 +216,9 @@ impl Reader {
         let Some(pass) = wanted.filter(|_| lock(&load.damage).is_none()) else {
             return self.finish(tokens, dispatcher);
         };
+        if pass != Pass::All && self.stop_for_fewer_shards(process) {
+            return;
+        }
         match pass {
             Pass::All => {
                 tracing::warn!("a value is too large for --max-memory; starting over without it");
@@ -238,6 +241,21 @@ impl Reader {
         let mut next = Load::new(Arc::clone(&load.contents), process.cores.len(), load.began);
         *next.used_bytes.get_mut() = load.used_bytes.load(Ordering::Relaxed);
         lock(&process.snapshots.state).load = Some(Arc::new(next));
+    }
+
+    /// Each shard leaves some memory unused, so the keys of a full server may not fit more of them. False if the node goes on.
+    fn stop_for_fewer_shards(&self, process: &Process) -> bool {
+        let (snapshots, count) = (&process.snapshots, process.config.shards);
+        let saved = u16::try_from(self.load.contents.summary.streams.len()).unwrap_or(count);
+        let stops = saved < count && snapshots.config.as_ref().is_some_and(|one| one.may_restart);
+        if stops && snapshots.wanted_shards.set(saved).is_ok() {
+            tracing::warn!(
+                "the keys that may not be evicted don't fit {count} shards; starting over with the snapshot's {saved}. More shards need a higher --max-memory"
+            );
+            snapshots.skip_last();
+            process.stop();
+        }
+        stops
     }
 
     /// Lets the node serve, with all of the snapshot or none of it.
