@@ -18,7 +18,7 @@ use super::{MinorityMode, Settings, UnansweredWrites};
 const CLUSTER_PORT_OFFSET: u16 = 10_000;
 const REPLICAS_MAX: u8 = 3;
 const REBUILD_DELAY_SECONDS: u64 = 60;
-/// With the time that clients get to read their replies, a node stops within 30 seconds.
+/// With the time that clients get to read their replies, a node whose drain is stuck stops within 30 seconds.
 const DRAIN_TIMEOUT_SECONDS: u32 = 20;
 const HANG_TIMEOUT_SECONDS: u32 = 60;
 const REPLICA_LAG_MS_MAX: u32 = 250;
