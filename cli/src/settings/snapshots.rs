@@ -9,7 +9,7 @@ use super::{Settings, SettingsError};
 impl Settings {
     /// An empty directory name turns them off.
     pub(super) fn snapshot_config(&self) -> Result<Option<SnapshotConfig>, SettingsError> {
-        if self.serve_while_loading && (self.cluster || self.snapshot_dir.is_none()) {
+        if self.serve_while_loading && (self.is_cluster() || self.snapshot_dir.is_none()) {
             return Err(SettingsError::NothingToServeWhileLoading);
         }
         let Some(directory) = &self.snapshot_dir else {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::ShardIndex;
 use fulmar_commands::table::{CommandId, CommandSpec, Group, Scope};
-use fulmar_engine::{Database, Eviction, Key};
+use fulmar_engine::{Database, Eviction, Key, Shares};
 use fulmar_protocol::CommandError;
 use fulmar_shard::snapshot::{NOTED_KEY_BYTES, Placed, Summary, key_id};
 use fulmar_shard::{Account, Budget, Charge, Placement};
@@ -21,7 +21,8 @@ const CROSSING: [CommandId; 2] = [CommandId::named("move"), CommandId::named("co
 const DBSIZE: CommandId = CommandId::named("dbsize");
 
 pub(crate) struct Early {
-    budget: Arc<Budget>,
+    /// Later rules must not change which keys were allowed to miss.
+    shares: Arc<Shares>,
     /// The policy of the shares that have none of their own.
     eviction: Eviction,
     has_lasting_items: bool,
@@ -31,8 +32,9 @@ pub(crate) struct Early {
 
 /// What is noted of one shard's keys.
 struct Notes {
-    /// `None`: all.
-    hidden: Option<BTreeSet<u64>>,
+    hidden: BTreeSet<u64>,
+    /// All other keys that may miss are hidden too, unless they are deferred.
+    hides_all: bool,
     /// The hashes of the keys that are whole only at the end.
     deferred: BTreeSet<u64>,
     memory: Charge,
@@ -45,7 +47,7 @@ fn name_id(key: &Key<'_>) -> u64 {
 
 impl Notes {
     fn charge(&mut self) {
-        let count = self.hidden.as_ref().map_or(0, BTreeSet::len) + self.deferred.len();
+        let count = self.hidden.len() + self.deferred.len();
         self.memory.set(count * NOTED_KEY_BYTES / 2);
     }
 }
@@ -54,13 +56,14 @@ impl Early {
     pub(crate) fn new(summary: &Summary, budget: &Arc<Budget>, eviction: Eviction) -> Self {
         let notes = |_| {
             Mutex::new(Notes {
-                hidden: Some(BTreeSet::new()),
+                hidden: BTreeSet::new(),
+                hides_all: false,
                 deferred: BTreeSet::new(),
                 memory: Charge::new(Account::Snapshots, budget),
             })
         };
         Self {
-            budget: Arc::clone(budget),
+            shares: budget.shares(),
             eviction,
             has_lasting_items: summary.has_lasting_items(),
             hidden_count_max: budget.limit()
@@ -74,7 +77,7 @@ impl Early {
     /// Whether whatever the snapshot has for a key may be evicted. Without a key, for any.
     fn may_miss(&self, key: Option<&Key<'_>>) -> bool {
         let may_lose = |policy: Eviction| policy.may_lose(!self.has_lasting_items);
-        let (shares, general) = (self.budget.shares(), self.eviction);
+        let (shares, general) = (&self.shares, self.eviction);
         match key {
             Some(key) => may_lose(
                 shares[shares.of_key(key.database(), key.bytes())]
@@ -125,6 +128,7 @@ impl Early {
             for (shard, key) in keys() {
                 self.hide(
                     shard,
+                    &key,
                     database.map_or_else(|| name_id(&key), |_| key_id(&key)),
                 );
             }
@@ -132,12 +136,13 @@ impl Early {
         is_admitted.then_some(()).ok_or(CommandError::Loading)
     }
 
-    fn hide(&self, shard: ShardIndex, id: u64) {
+    fn hide(&self, shard: ShardIndex, key: &Key<'_>, id: u64) {
         let mut notes = lock(&self.shards[shard.index()]);
-        if notes
-            .hidden
-            .take_if(|hidden| hidden.insert(id) && hidden.len() > self.hidden_count_max)
-            .is_some()
+        if !notes.hides_all || notes.deferred.contains(&key.hash()) {
+            notes.hidden.insert(id);
+        }
+        if notes.hidden.len() > self.hidden_count_max
+            && !std::mem::replace(&mut notes.hides_all, true)
         {
             tracing::warn!(
                 shard = shard.0,
@@ -149,28 +154,30 @@ impl Early {
 
     pub(crate) fn defer(&self, record: &Placed<'_>) {
         let mut notes = lock(&self.shards[record.shard.index()]);
-        notes.deferred.insert(record.key.hash());
+        if !notes.hides_all {
+            notes.deferred.insert(record.key.hash());
+        }
         notes.charge();
     }
 
     /// Removes the records of a shard's hidden keys. The shard must be held until the others are loaded.
     pub(crate) fn leave_out_hidden(&self, shard: ShardIndex, records: &mut Vec<Placed<'_>>) {
         let notes = lock(&self.shards[shard.index()]);
-        records.retain(|one| {
-            one.shard != shard
-                || match &notes.hidden {
-                    Some(hidden) => {
-                        !hidden.contains(&key_id(&one.key)) && !hidden.contains(&name_id(&one.key))
-                    }
-                    None => !self.may_miss(Some(&one.key)),
-                }
-        });
+        let is_hidden = |key: &Key<'_>| {
+            notes.hidden.contains(&key_id(key))
+                || notes.hidden.contains(&name_id(key))
+                || notes.hides_all
+                    && self.may_miss(Some(key))
+                    && !notes.deferred.contains(&key.hash())
+        };
+        records.retain(|one| one.shard != shard || !is_hidden(&one.key));
     }
 
     /// Frees its memory.
     pub(crate) fn end(&self) {
         for mut notes in self.shards.iter().map(lock) {
-            (notes.hidden, notes.deferred) = (None, BTreeSet::new());
+            (notes.hidden, notes.deferred) = Default::default();
+            notes.hides_all = true;
             notes.charge();
         }
     }

@@ -101,8 +101,9 @@ impl Backwards {
                 (_, kind) if kind.is_whole() => _ = one.last_use.get_or_insert(self.default_use),
                 _ => {}
             }
+            one.is_edited = self.edited.contains(&id);
             *purpose
-                == if self.edited.contains(&id) {
+                == if one.is_edited {
                     Purpose::LoadEdited
                 } else {
                     Purpose::Load

@@ -41,6 +41,8 @@ pub enum Pass {
 pub(crate) struct Fit {
     /// Then there is only one pass.
     pub(super) is_beside_clients: bool,
+    /// The values that lack their last effects if that pass fails.
+    pub(super) edited: Vec<Name>,
     passes_count: usize,
     oversized: Vec<Name>,
     takes_only_protected: bool,
@@ -119,6 +121,17 @@ impl Shard {
         let limit =
             (self.budget.as_ref()).map_or_else(|| limit_of(&self.cache), |budget| budget.limit());
         bytes_count >= limit / LARGE_DIVISOR
+    }
+
+    /// Beside clients the oldest values come last, so the parts of a large one would evict younger items.
+    pub(super) fn declines_part(&self, key: &Key<'_>, has_deadline: bool) -> bool {
+        self.fit.is_beside_clients
+            && self.may_drop(key, has_deadline)
+            && self.cache.stats().evicted > 0
+            && self
+                .budget
+                .as_ref()
+                .is_none_or(|budget| budget.available() < 2 * PARTS_BYTES)
     }
 
     /// Whether this pass may evict a key.

@@ -20,6 +20,8 @@ use crate::{
 
 /// So a file can't claim more items than it has room for.
 const RECORD_BYTES_MIN: u64 = 4;
+/// Few blocks have shorter records in the mean.
+const SHORT_RECORD_BYTES: usize = 48;
 
 /// A record with its shard, and its key there.
 pub struct Placed<'a> {
@@ -30,6 +32,8 @@ pub struct Placed<'a> {
     pub(super) record: Record<'a>,
     /// When its item was last used, if it completes one.
     pub(super) last_use: Option<Use>,
+    /// Effects on its value may follow. Only [`Backwards`](super::Backwards) knows that.
+    pub(super) is_edited: bool,
     /// Those of its stream.
     dictionaries: &'a [Arc<Dictionary>],
 }
@@ -104,8 +108,9 @@ impl Stream {
         mut block: &'a [u8],
         placement: &Placement<'_>,
     ) -> Option<Vec<Placed<'a>>> {
-        // Beside them, the place among these of each item of the block.
-        let (mut all, mut places) = (Vec::<Placed<'_>>::new(), Vec::<Option<usize>>::new());
+        let mut all = Vec::<Placed<'_>>::with_capacity(block.len() / SHORT_RECORD_BYTES);
+        // The place among these of each item of the block.
+        let mut places = Vec::<Option<usize>>::with_capacity(all.capacity());
         while !block.is_empty() {
             let mut record = Record::decode(&mut block)?;
             if record.label == USES_LABEL {
@@ -135,6 +140,7 @@ impl Stream {
                 key,
                 record,
                 last_use: None,
+                is_edited: false,
                 dictionaries: &self.dictionaries,
             });
         }
@@ -245,11 +251,15 @@ impl Shard {
                 record,
                 dictionaries,
                 last_use,
+                is_edited,
                 ..
             } in some
             {
                 if self.skips(key, record) {
                     continue;
+                }
+                if *is_edited && record.kind.is_whole() {
+                    self.fit.edited.push((key.database(), key.bytes().into()));
                 }
                 let has_deadline = self.has_deadline(key, record, now);
                 let is_loaded = match record.kind {
@@ -337,6 +347,8 @@ impl Shard {
         record: &Record<'_>,
         now: Now,
     ) -> bool {
+        let is_declined = matches!(record.kind, Kind::StringPart | Kind::CollectionPart)
+            && self.declines_part(key, has_deadline);
         let (cache, time) = (&mut self.cache, now.time);
         let place = (self.staged.iter()).position(|one| is_name_of(&one.key, key));
         let bytes_count =
@@ -360,6 +372,13 @@ impl Shard {
                 return true;
             }
             (Kind::StringPart | Kind::CollectionPart, None) if self.fit.is_oversized(key) => None,
+            (_, staged) if is_declined => {
+                staged
+                    .flatten()
+                    .into_iter()
+                    .for_each(|value| value.free(cache));
+                None
+            }
             (_, Some(staged)) => staged,
             (kind, None) => Some(Assembler::new(matches!(kind, Kind::StringPart), key, cache)),
         };
@@ -398,6 +417,10 @@ impl Shard {
         fit.end_pass(&mut self.cache);
         if summary.is_none() && !fit.is_beside_clients {
             self.forget_loaded();
+        }
+        for (database, name) in fit.edited.iter().filter(|_| summary.is_none()) {
+            let key = self.cache.key(name).in_database(*database);
+            self.cache.delete(&key, now.time);
         }
         let is_restored =
             |&range: &Range| self.replication().is_some_and(|one| one.is_restored(range));
