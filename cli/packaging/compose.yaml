@@ -6,8 +6,8 @@ x-node: &node
   image: fulmar
   pull_policy: never
   restart: unless-stopped
-  # A drain takes at most 20 seconds, and clients get a few more.
-  stop_grace_period: 1h
+  # A node gives up by itself if its drain or snapshot makes no progress.
+  stop_grace_period: 6h
   mem_limit: 512m
   networks:
     default:
@@ -16,7 +16,7 @@ x-node: &node
     test: [CMD, fulmar, ping, --ready]
     interval: 2s
     timeout: 5s
-    start_period: 30s
+    start_period: 1h
 
 x-settings: &settings
   FULMAR_CLUSTER: "true"

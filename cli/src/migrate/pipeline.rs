@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use redis::Value;
 
 use super::{Done, Failure};
-use crate::node::{Node, REPLY_MAX};
+use crate::node::{Node, REPLY_MAX, info_field};
 
 /// A batch fits the sockets' buffers unless it is one command. So it is sent even if the server stops reading until
 /// its replies are taken.
@@ -183,13 +183,22 @@ impl Pipeline {
 
     /// Sends one command, and again for a while if its error `is_retried`. No reply may be outstanding.
     pub(super) fn call(&mut self, args: &[&[u8]], is_retried: fn(&str) -> bool) -> Done<Value> {
-        let started = Instant::now();
+        let (mut started, mut loaded) = (Instant::now(), None);
         loop {
             self.push(args)?;
             let reply = self.finish()?.pop().expect("one was sent");
             match error_in(&reply).filter(|error| is_retried(error)) {
                 Some(text) if started.elapsed() > RETRY_MAX => {
-                    return Err(self.node.refused(text).into());
+                    // A large snapshot takes minutes.
+                    let info: String = self
+                        .node
+                        .query(&["INFO", "persistence"], REPLY_MAX)
+                        .unwrap_or_default();
+                    let bytes = info_field(&info, "loading_loaded_bytes").map(str::to_owned);
+                    if !text.starts_with("LOADING ") || bytes == loaded {
+                        return Err(self.node.refused(text).into());
+                    }
+                    (started, loaded) = (Instant::now(), bytes);
                 }
                 Some(_) => sleep(RETRY_GAP),
                 None => return Ok(reply),

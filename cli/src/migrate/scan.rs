@@ -18,7 +18,7 @@ pub(super) const KEYS_PER_STEP: usize = 100;
 const DATABASES_MAX: u64 = 1_024;
 /// DUMP of a key of this size may delay its server, and takes much of its memory.
 pub(super) const LARGE_BYTES: usize = 1 << 20;
-/// Bounds on the scans of a changing cluster, and on the wait between two.
+/// Bounds on the scans of a changing cluster, and on the wait between two if no copy becomes complete.
 const SCANS_MAX: usize = 10;
 const SETTLING_SECONDS_MAX: usize = 60;
 /// Idle times may take this long, and a microsecond for each key. Only steps that are slower than [`IDLE_STEP_MAX`] count.
@@ -117,16 +117,34 @@ pub(super) fn list(
             }
             return Ok(());
         }
-        for _ in 0..SETTLING_SECONDS_MAX {
+        let (mut waited_seconds, mut fewest) = (0, u64::MAX);
+        while waited_seconds < SETTLING_SECONDS_MAX {
             sleep(Duration::from_secs(1));
-            if !has_changed(server)? {
+            let left = copies_to_fill(server)?;
+            if !has_changed(server)? && left == 0 {
                 break;
             }
+            (waited_seconds, fewest) = if left < fewest {
+                (0, left)
+            } else {
+                (waited_seconds + 1, fewest)
+            };
         }
     }
     Err(Failure::Other(
         "the cluster keeps moving keys; try again when it has settled".to_owned(),
     ))
+}
+
+/// 0 if none is being filled, or the server does not tell.
+fn copies_to_fill(server: &mut Pipeline) -> Done<u64> {
+    let reply = server.call(&[b"CLUSTER", b"STATUS"], is_passing_or_unknown)?;
+    let status: serde_json::Value =
+        serde_json::from_str(&String::from_redis_value(reply).unwrap_or_default())
+            .unwrap_or_default();
+    let [filling, waiting] =
+        ["filling", "to_fill"].map(|name| status["moves"][name].as_u64().unwrap_or(0));
+    Ok(if filling == 0 { 0 } else { filling + waiting })
 }
 
 fn epoch_of(server: &mut Pipeline) -> Done<Option<String>> {

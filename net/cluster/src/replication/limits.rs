@@ -128,7 +128,7 @@ pub const ENTRY_OVERHEAD_BYTES: usize = 24;
 /// Gaps that a copy remembers.
 pub const GAPS_MAX: usize = 4;
 /// How long changed keys are tracked behind a gap, if the range has an older copy's keys.
-pub const TRACKED_MS: u64 = 15 * 60_000;
+pub const TRACKED_MS: u64 = 3_600_000;
 /// How long they are tracked if it went on empty or half filled.
 pub const TRACKED_EMPTY_MS: u64 = 24 * 60 * 60_000;
 /// How long deletions of protected keys are tracked.

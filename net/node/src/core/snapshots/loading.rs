@@ -326,12 +326,14 @@ impl Reader {
         if damage.is_none() {
             state.stats.saved_unix_ms = summary.unix_ms;
             state.stats.saved_bytes = self.load.contents.bytes_count();
+            // Loading does not count, or a large node would always be too late.
             let age_ms = dispatcher
                 .now()
                 .unix_ms
                 .max(0)
                 .unsigned_abs()
-                .saturating_sub(summary.unix_ms);
+                .saturating_sub(summary.unix_ms)
+                .saturating_sub(ms);
             state.saved_ranges = ranges.clone();
             (state.restored, state.is_unused) = (
                 Some(Restored {
