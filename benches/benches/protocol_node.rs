@@ -24,6 +24,7 @@ const HEAD: ForwardHead = ForwardHead {
         form: ReplyForm::Resp2,
         hops: 1,
         may_read_replica: false,
+        is_untouched: false,
         is_local: false,
     },
     copy_reads: None,

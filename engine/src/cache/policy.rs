@@ -14,6 +14,12 @@ impl Cache {
         self.is_untouched = is_untouched;
     }
 
+    /// See [`leave_untouched`](Self::leave_untouched).
+    #[inline]
+    pub fn is_untouched(&self) -> bool {
+        self.is_untouched
+    }
+
     /// An item is used.
     #[inline(never)]
     pub(super) fn touch_handle(&mut self, handle: Handle) {

@@ -389,7 +389,9 @@ impl Shard {
     #[inline]
     pub(crate) fn note_read(&mut self, key: &Key<'_>) {
         self.hot_keys.note(Use::Read, key);
-        if let Some(replica) = &mut self.replica {
+        if let Some(replica) = &mut self.replica
+            && !self.cache.is_untouched()
+        {
             replica.note_read(key);
         }
     }

@@ -106,3 +106,16 @@ def replicas_get_idle_times(context):
         wait_until(lambda: role(standby) == (2_048, 0), 30, "the standby leads")
         with standby.connect() as link:
             require_ages(link, ages, "after two drains")
+
+
+@check(timeout=90, **ONCE)
+def an_export_is_no_use(context):
+    """Each key is local for one of the exports, and forwarded for the other."""
+    with Cluster(context, 2) as cluster, cluster.nodes[0].connect() as link:
+        ages = restore_aged(link)
+        for node in cluster.nodes:
+            tool(context, node.port, "export", f"{node.directory}/dump.rdb")
+        time.sleep(0.6)
+        require_ages(link, ages, "at the primaries")
+        cluster.nodes[1].terminate()
+        require_ages(link, ages, "at the former replica")

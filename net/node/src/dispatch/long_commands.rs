@@ -71,6 +71,8 @@ pub(crate) struct LongCommand<'n> {
     /// Its commands on all keys mean those of this endpoint.
     pub(crate) endpoint: Endpoint,
     pub(crate) is_plain: bool,
+    /// Its client has sent CLIENT NO-TOUCH.
+    pub(crate) is_untouched: bool,
     pub(crate) origin: CommandOrigin,
     /// The part of the reply in RESP that is there so far.
     pub(crate) reply: Replies,
@@ -105,6 +107,7 @@ impl<'n> LongCommand<'n> {
             client: None,
             endpoint: Endpoint::Primary,
             is_plain: false,
+            is_untouched: false,
             origin,
             reply: Replies::default(),
             rest: None,

@@ -141,6 +141,7 @@ pub(crate) struct Forward {
     pub(crate) is_for_sole_primary: bool,
     /// A replica may answer it.
     pub(crate) may_read_replica: bool,
+    pub(crate) is_untouched: bool,
     /// The user whose rights limit the commands of its scripts; `None`: they are not limited.
     pub(crate) user: Option<Arc<User>>,
     /// It is never sent: if another node gets its keys, its client is redirected.
@@ -276,6 +277,7 @@ impl Forward {
             database: Database::FIRST,
             is_for_sole_primary: false,
             may_read_replica: false,
+            is_untouched: false,
             user: None,
             redirection: None,
             write_id: None,

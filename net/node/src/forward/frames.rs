@@ -163,6 +163,7 @@ mod tests {
             form: ReplyForm::Resp2,
             hops: 1,
             may_read_replica: false,
+            is_untouched: false,
             is_local: false,
         },
         copy_reads: None,

@@ -492,6 +492,8 @@ impl<'n> RemoteNodes<'n> {
             hops: forward.hops().min(HOPS_MAX),
             may_read_replica: forward.may_read_replica,
             is_local: forward.range.is_none(),
+            is_untouched: forward.is_untouched
+                && view.topology().format_level() >= FormatLevel::RECENCY,
         };
         let id = self.forwards.reserve();
         if forward.may_write() && view.topology().format_level() >= FormatLevel::RECEIPTS {

@@ -93,7 +93,7 @@ impl Client {
             range,
             context.now(),
         );
-        forward.database = self.state.database;
+        (forward.database, forward.is_untouched) = (self.state.database, self.state.is_no_touch);
         forward.may_read_replica = mode.reads_replicas && !self.is_read_only();
         forward.user = self.script_user().filter(|_| spec.scope == Scope::Script);
         context.dispatcher.count(spec.id, Outcome::Done);

@@ -47,6 +47,7 @@ impl<'n> Context<'_, 'n> {
             client: client.limited().cloned(),
             endpoint: client.endpoint(),
             is_plain: !client.mode().is_cluster_aware,
+            is_untouched: client.state.is_no_touch && id != CommandId::TOUCH,
             receipt: client.receipt.take(),
             ..LongCommand::new(
                 rest,
@@ -182,6 +183,9 @@ fn run_slice<'n>(
             )
         }
         Rest::Handler(fiber) => {
+            if long.is_untouched {
+                shards.tokens.for_each(|shard| shard.leave_untouched(true));
+            }
             let _claim = (process.budget.is_full() && fiber.spec.only_drains())
                 .then(|| process.budget.claim(Writes::Draining, &mut shards));
             (

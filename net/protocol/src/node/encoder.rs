@@ -25,6 +25,7 @@ use super::{ARGUMENTS_MAX, DATA_BYTES_MAX, KEEP_MS_MAX, PART_BYTES_MAX, varint};
 ///     form: ReplyForm::Resp2,
 ///     hops: 1,
 ///     may_read_replica: false,
+///     is_untouched: false,
 ///     is_local: false,
 /// };
 /// let head = ForwardHead { fence, options, copy_reads: None, write_id: None, database: 0 };

@@ -40,6 +40,8 @@ pub struct ForwardOptions {
     pub may_read_replica: bool,
     /// It is a part of a command on all nodes, and means this node's keys only.
     pub is_local: bool,
+    /// It is no use of its keys, because the client sent CLIENT NO-TOUCH.
+    pub is_untouched: bool,
 }
 
 impl ForwardOptions {
@@ -54,6 +56,8 @@ impl ForwardOptions {
     const HAS_WRITE_ID: u8 = 1 << 6;
     /// And this: the number of a database other than 0 follows.
     const HAS_DATABASE: u8 = 1 << 7;
+    /// This bit is in the byte of that number.
+    const IS_UNTOUCHED: u8 = 1 << 7;
 
     const fn to_byte(self) -> u8 {
         let form = match self.form {
@@ -69,7 +73,7 @@ impl ForwardOptions {
         form | self.hops << Self::HOPS_SHIFT | replica | local
     }
 
-    const fn from_byte(byte: u8) -> Result<Self, WireError> {
+    const fn from_bytes(byte: u8, database: u8) -> Result<Self, WireError> {
         let hops = byte >> Self::HOPS_SHIFT & Self::HOPS_MASK;
         if hops == 0 || hops > HOPS_MAX {
             return Err(WireError::Malformed);
@@ -83,6 +87,7 @@ impl ForwardOptions {
             hops,
             may_read_replica: byte & Self::MAY_READ_REPLICA != 0,
             is_local: byte & Self::IS_LOCAL != 0,
+            is_untouched: database & Self::IS_UNTOUCHED != 0,
         })
     }
 }
@@ -216,7 +221,9 @@ impl ForwardHead {
             .copy_reads
             .map_or(0, |_| ForwardOptions::HAS_COPY_READS);
         let id_bit = self.write_id.map_or(0, |_| ForwardOptions::HAS_WRITE_ID);
-        let database_bit = if self.database == 0 {
+        let database =
+            self.database | (u8::from(self.options.is_untouched) * ForwardOptions::IS_UNTOUCHED);
+        let database_bit = if database == 0 {
             0
         } else {
             ForwardOptions::HAS_DATABASE
@@ -229,8 +236,8 @@ impl ForwardHead {
             out.extend_from_slice(&slot.get().to_le_bytes());
             out.extend_from_slice(&sequence.to_le_bytes());
         }
-        if self.database != 0 {
-            out.push(self.database);
+        if database != 0 {
+            out.push(database);
         }
         varint::encode(arguments_count as u64, out);
     }
@@ -262,8 +269,8 @@ impl ForwardHead {
         };
         Ok(Self {
             fence,
-            options: ForwardOptions::from_byte(byte)?,
-            database,
+            options: ForwardOptions::from_bytes(byte, database)?,
+            database: database & !ForwardOptions::IS_UNTOUCHED,
             write_id,
             copy_reads,
         })

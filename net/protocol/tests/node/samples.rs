@@ -205,11 +205,19 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
 
 pub(crate) fn head() -> impl Strategy<Value = ForwardHead> {
     let form = select(&[ReplyForm::Resp2, ReplyForm::Resp3]);
-    let flags = any::<[bool; 2]>();
+    let flags = any::<[bool; 3]>();
     let copy_reads = option::of(any::<u32>());
     let write_id = option::of((1..u64::MAX, any::<u32>()));
     (fence(), form, 1..=2u8, flags, copy_reads, write_id, 0..16u8).prop_map(
-        |(fence, form, hops, [may_read_replica, is_local], copy_reads, write_id, database)| {
+        |(
+            fence,
+            form,
+            hops,
+            [may_read_replica, is_local, is_untouched],
+            copy_reads,
+            write_id,
+            database,
+        )| {
             ForwardHead {
                 database,
                 write_id: write_id
@@ -220,6 +228,7 @@ pub(crate) fn head() -> impl Strategy<Value = ForwardHead> {
                     hops,
                     may_read_replica,
                     is_local,
+                    is_untouched,
                 },
                 copy_reads,
             }
@@ -358,6 +367,7 @@ pub(crate) const HEAD: ForwardHead = ForwardHead {
         form: ReplyForm::Resp2,
         hops: 1,
         may_read_replica: false,
+        is_untouched: false,
         is_local: false,
     },
     copy_reads: None,

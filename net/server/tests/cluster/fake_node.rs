@@ -114,6 +114,7 @@ impl FakeNode {
                 form: ReplyForm::Resp2,
                 hops: 1,
                 may_read_replica: false,
+                is_untouched: false,
                 is_local: false,
             },
             copy_reads: None,

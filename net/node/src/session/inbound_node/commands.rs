@@ -622,6 +622,7 @@ impl InboundNodeSession {
         }
         self.client.stand_in(origin, options.may_read_replica, user);
         (self.client.state.write_id, self.client.state.database) = (write_id, database);
+        self.client.state.is_no_touch = options.is_untouched;
         self.client.attempt(request, context)
     }
 }
