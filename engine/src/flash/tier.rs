@@ -55,6 +55,8 @@ pub(crate) struct Tier {
     pub(crate) stats: FlashStats,
     /// Of all hits so far.
     pub(crate) read_bytes: u64,
+    /// The keys whose strings should come back although nobody reads them here.
+    pub(crate) recalled: std::collections::VecDeque<(crate::Database, Vec<u8>)>,
     dictionaries: Dictionaries,
     /// How many strings are not compressed after the next failure, and now.
     untried: (u8, u8),
@@ -68,6 +70,7 @@ impl Tier {
             fetches: Fetches::default(),
             stats: FlashStats::default(),
             read_bytes: 0,
+            recalled: std::collections::VecDeque::new(),
             dictionaries: Dictionaries::default(),
             untried: (0, 0),
         }

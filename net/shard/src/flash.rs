@@ -20,7 +20,7 @@ const COMMAND_DIVISOR: usize = 4;
 const RESERVED_BYTES_MIN: usize = 64 << 10;
 /// What a fetch takes beside its string.
 const FETCH_BYTES: usize = 256;
-/// The most protected strings that a tick brings back.
+/// The most protected strings that a tick brings back, and the most recalled ones.
 const RESCUED_MAX: usize = 256;
 
 /// What the shards of a node share of its flash tier.
@@ -241,6 +241,17 @@ impl Shard {
     pub fn sync_awaits_flash(&mut self, now: Now) -> bool {
         self.cache.trim_segments();
         self.cache.is_flash_behind() && self.is_syncing(now)
+    }
+
+    /// Brings strings back that clients read from the memory of their primary. Otherwise a replica would lose them with the next lap of its file.
+    pub(crate) fn fetch_recalled(&mut self, now: Time) {
+        let Some(flash) = &self.consumers.flash else {
+            return;
+        };
+        for (database, name) in self.cache.promote_recalled(RESCUED_MAX, now) {
+            let key = self.cache.key(&name).in_database(database);
+            flash.fetch_in_background((self.index(), &key), true, &mut self.cache, now);
+        }
     }
 
     /// Brings strings back that may no longer be evicted, since a policy or a rule has changed.

@@ -371,6 +371,7 @@ impl Shard {
         self.drop_idle_transfers(now.time);
         self.cache.tick(now.time);
         self.rescue_protected(now.time);
+        self.fetch_recalled(now.time);
         self.reservations.tick();
         self.replica
             .iter_mut()
@@ -385,12 +386,13 @@ impl Shard {
         self.keep_hot_keys_plain();
     }
 
-    /// Counts a read of a key, for the detection of hot keys and for the eviction in its copies.
+    /// Counts a read of a key, for the detection of hot keys and for the eviction in its copies. These keep in memory what is read from memory here.
     #[inline]
     pub(crate) fn note_read(&mut self, key: &Key<'_>) {
         self.hot_keys.note(Use::Read, key);
         if let Some(replica) = &mut self.replica
             && !self.cache.is_untouched()
+            && !self.cache.has_stub(key)
         {
             replica.note_read(key);
         }

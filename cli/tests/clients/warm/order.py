@@ -119,3 +119,21 @@ def an_export_is_no_use(context):
         require_ages(link, ages, "at the primaries")
         cluster.nodes[1].terminate()
         require_ages(link, ages, "at the former replica")
+
+
+@check(timeout=90, **ONCE)
+def a_replica_brings_back_from_flash_what_is_read(context):
+    with Cluster(context, 2, start=False, max_memory="32MiB", flash_size="128MiB") as cluster:
+        for node in cluster.nodes:
+            node.flags["flash_dir"] = f"{node.directory}/flash"
+        cluster.start()
+        primary, replica = cluster.nodes
+        keys = [f"{{{tag}}}{n}" for tag in [cluster.key_of(primary)] for n in range(2_000)]
+        with primary.connect() as link:
+            for key in keys:
+                link.ok("SET", key, os.urandom(20_000))
+
+            def is_mirrored():
+                frames(link, (("GET", key) for key in keys[:100]))
+                return int(replica.info("flash")["flash_promotions"]) >= 50
+            wait_until(is_mirrored, 20, "the replica has the read values in memory", 0.2)

@@ -15,6 +15,8 @@ use crate::{Attributes, Database, Key, StoreError, Time};
 
 /// An era ends when this fraction of the cache's memory has been read from flash.
 const ERA_DIVISOR: u64 = 4;
+/// More keys are not recalled.
+const RECALLED_MAX: usize = 4_096;
 
 impl Cache {
     /// Whether a key's item is a stub.
@@ -129,6 +131,51 @@ impl Cache {
                 .iter_mut()
                 .for_each(|tier| tier.stats.promoted += 1);
         })
+    }
+
+    /// Notes that a key's string should come back, if it is on flash.
+    pub fn recall(&mut self, key: &Key<'_>) {
+        if self.has_stub(key)
+            && let Some(tier) = self
+                .flash
+                .as_mut()
+                .filter(|tier| tier.recalled.len() < RECALLED_MAX)
+        {
+            tier.recalled
+                .push_back((key.database(), key.bytes().to_vec()));
+        }
+    }
+
+    /// Promotes the first recalled strings as far as they are fetched, and returns the keys of the next. It waits while the disk is busy.
+    pub fn promote_recalled(&mut self, count_max: usize, now: Time) -> Vec<(Database, Vec<u8>)> {
+        while let Some(tier) = self
+            .flash
+            .as_ref()
+            .filter(|tier| tier.writer.is_relaxed(&tier.log))
+            && let Some((database, name)) = tier.recalled.front().cloned()
+        {
+            let key = self.key(&name).in_database(database);
+            if self
+                .want_value(&key, now)
+                .is_some_and(|(availability, _)| availability != Availability::Ready)
+            {
+                break;
+            }
+            self.release_value(&key);
+            self.promote(&key);
+            self.flash
+                .as_mut()
+                .and_then(|tier| tier.recalled.pop_front());
+        }
+        let writable = self
+            .flash
+            .iter()
+            .filter(|tier| tier.writer.is_relaxed(&tier.log));
+        writable
+            .flat_map(|tier| &tier.recalled)
+            .take(count_max)
+            .cloned()
+            .collect()
     }
 
     /// The keys of some stubs that a new policy protects, as far as memory has room for their strings.

@@ -321,7 +321,9 @@ impl Store for ShardStore<'_> {
     }
 
     fn touch(&mut self, range: Range, key: &[u8]) {
-        self.cache.touch(&self.key(range, key), self.time);
+        let key = self.key(range, key);
+        self.cache.touch(&key, self.time);
+        self.cache.recall(&key);
     }
 
     fn find_ages(&mut self) {
