@@ -28,12 +28,12 @@ def no_write_is_undone(context):
     flags = {"snapshot_dir": tempfile.mkdtemp(), "shares": "jobs PREFIX job: POLICY noeviction MAX 10%"}
     with context.serve(**flags) as server, loaded(server.port) as link:
         send_all(link, [*(("SET", key, "old") for key in ("set", "deleted", "expired", "queued", "kept", "job:1")),
-                        ("HSET", "hash", "f", "old"), ("RPUSH", "list", "old")])
+                        ("HSET", "hash", "f", "old"), ("RPUSH", "list", "old"), ("SADD", "sorted", 1)])
         add_ballast(link, COUNT)
     with context.serve(serve_while_loading=True, **flags) as server, loaded(server.port) as link:
         writes = [("SET", "set", "new"), ("DEL", "deleted"), ("PEXPIRE", "expired", 1), ("HDEL", "hash", "f"),
-                  ("MULTI",), ("DEL", "queued"), ("EXEC",)]
-        refused = [("GET", "job:1"), ("RPUSH", "list", "new"), ("KEYS", "k*"), ("EVAL", "return 1", 0)]
+                  ("MULTI",), ("DEL", "queued"), ("EXEC",), ("SORT", "sorted")]
+        refused = [("GET", "job:1"), ("RPUSH", "list", "new"), ("BZPOPMIN", "jobs", 0.01), ("KEYS", "k*"), ("EVAL", "return 1", 0)]
         replies = frames(link, [*writes, *refused, ("GET", "kept"), ("INFO", "persistence")])
         require(not any(one.startswith(b"-") for one in replies[:len(writes)]), replies)
         # On a busy machine this client can come too late.
@@ -43,7 +43,7 @@ def no_write_is_undone(context):
     with context.serve(**flags) as server, loaded(server.port) as link:
         found = link.ok("MGET", "set", "deleted", "expired", "queued", "kept", "job:1")
         require(found == [b"new", None, None, None, b"old", b"old"], found)
-        require(link.ok("DBSIZE") == COUNT + 4, "keys are missing, or have come back")
+        require(link.ok("DBSIZE") == COUNT + 5, "keys are missing, or have come back")
 
 
 @check(timeout=90, **ONCE)

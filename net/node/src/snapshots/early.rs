@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::ShardIndex;
-use fulmar_commands::table::{CommandId, CommandSpec, Group, Scope};
+use fulmar_commands::table::{CommandId, CommandSpec, Flags, Group, Scope};
 use fulmar_engine::{Database, Eviction, Key, Shares};
 use fulmar_protocol::CommandError;
 use fulmar_shard::snapshot::{NOTED_KEY_BYTES, Placed, Summary, key_id};
@@ -98,10 +98,9 @@ impl Early {
         placement: &Placement<'_>,
     ) -> Result<(), CommandError> {
         let database = database.filter(|_| !CROSSING.contains(&spec.id));
-        let keys = || {
-            spec.keys_in(args)
-                .map(|key| placement.place(key))
-                .map(|(shard, key)| (shard, key.in_database(database.unwrap_or(Database::FIRST))))
+        let place = |name| {
+            let (shard, key) = placement.place(name);
+            (shard, key.in_database(database.unwrap_or(Database::FIRST)))
         };
         let is_admitted = match spec.scope {
             Scope::Connection => matches!(
@@ -114,6 +113,12 @@ impl Early {
             Scope::Keys if spec.is_write() && matches!(spec.group, Group::List | Group::Stream) => {
                 false
             }
+            Scope::Keys
+                if spec.flags.contains(Flags::BLOCKING)
+                    && matches!(spec.group, Group::SortedSet | Group::Stream) =>
+            {
+                false
+            }
             Scope::Keys | Scope::Script => {
                 let is_free = |(shard, key): (ShardIndex, Key<'_>)| {
                     self.may_miss(database.map(|_| &key))
@@ -121,11 +126,14 @@ impl Early {
                             .deferred
                             .contains(&key.hash())
                 };
-                !spec.has_other_keys(args) && keys().all(is_free)
+                !spec.has_other_keys(args) && spec.keys_in(args).map(place).all(is_free)
             }
         };
         if is_admitted && spec.scope == Scope::Keys && spec.is_write() {
-            for (shard, key) in keys() {
+            let written = spec
+                .key_uses(args)
+                .filter(|(_, access)| !access.contains(&"RO"));
+            for (shard, key) in written.map(|(position, _)| place(args[position])) {
                 self.hide(
                     shard,
                     &key,

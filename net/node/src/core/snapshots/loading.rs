@@ -278,6 +278,8 @@ impl Reader {
                 process.note_large_collections();
             }
         }
+        // Clients may have added some.
+        items = items.min(summary.items_count());
         let ms = dispatcher.now().time.0 - self.load.began.0;
         if let Some((damage, _)) = damage.as_ref().zip(snapshots.early()) {
             tracing::error!("the rest of the snapshot is not loaded, because {damage}. {KEPT}");
