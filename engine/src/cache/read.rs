@@ -243,6 +243,12 @@ impl Cache {
         }
     }
 
+    /// Prefetches the place in the index for a key that is likely to be new. Unlike [`prefetch`](Self::prefetch), it does not wait for that.
+    #[inline]
+    pub fn prefetch_new(&self, key: &Key<'_>) {
+        self.index.prefetch(&self.slab, key.range(), key.hash());
+    }
+
     /// The handle of a key's live item. An expired one is reclaimed, or hidden.
     #[inline(always)]
     pub(super) fn find_live(&mut self, key: &Key<'_>, now: Time) -> Option<Handle> {

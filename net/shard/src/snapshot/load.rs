@@ -244,64 +244,69 @@ impl Shard {
             .filter(|placed| placed.shard == self.index())
             .collect();
         let exceeded = self.cache.exceed_maximums(true);
-        for some in own.chunks(PREFETCH_KEYS_MAX) {
-            self.cache.prefetch(some.iter().map(|placed| &placed.key));
-            for Placed {
-                key,
-                record,
-                dictionaries,
-                last_use,
-                is_edited,
-                ..
-            } in some
-            {
-                if self.skips(key, record) {
-                    continue;
-                }
-                if *is_edited && record.kind.is_whole() {
-                    self.fit.edited.push((key.database(), key.bytes().into()));
-                }
-                let has_deadline = self.has_deadline(key, record, now);
-                let is_loaded = match record.kind {
-                    Kind::Compressed => self
-                        .load_compressed(key, record, dictionaries, now)
-                        .is_some(),
-                    // If the log no longer has it, it is as good as evicted.
-                    Kind::OnFlash => location(record.body, dictionaries)
-                        .map(|location| {
-                            self.cache.set_on_flash(
-                                key,
-                                &location,
-                                item_of(record, now).parts(),
-                                now.time,
-                            )
-                        })
-                        .is_some(),
-                    _ => self.load_one((key, has_deadline), record, now),
+        let mut ahead = own.iter();
+        ahead
+            .by_ref()
+            .take(PREFETCH_KEYS_MAX)
+            .for_each(|one| self.cache.prefetch_new(&one.key));
+        for Placed {
+            key,
+            record,
+            dictionaries,
+            last_use,
+            is_edited,
+            ..
+        } in &own
+        {
+            if let Some(next) = ahead.next() {
+                self.cache.prefetch_new(&next.key);
+            }
+            if self.skips(key, record) {
+                continue;
+            }
+            if *is_edited && record.kind.is_whole() {
+                self.fit.edited.push((key.database(), key.bytes().into()));
+            }
+            let has_deadline = self.has_deadline(key, record, now);
+            let is_loaded = match record.kind {
+                Kind::Compressed => self
+                    .load_compressed(key, record, dictionaries, now)
+                    .is_some(),
+                // If the log no longer has it, it is as good as evicted.
+                Kind::OnFlash => location(record.body, dictionaries)
+                    .map(|location| {
+                        self.cache.set_on_flash(
+                            key,
+                            &location,
+                            item_of(record, now).parts(),
+                            now.time,
+                        )
+                    })
+                    .is_some(),
+                _ => self.load_one((key, has_deadline), record, now),
+            };
+            if let Some(last_use) = last_use {
+                let arrival = if self.fit.is_beside_clients {
+                    Arrival::NewestFirst
+                } else {
+                    Arrival::OldestFirst
                 };
-                if let Some(last_use) = last_use {
-                    let arrival = if self.fit.is_beside_clients {
-                        Arrival::NewestFirst
-                    } else {
-                        Arrival::OldestFirst
-                    };
-                    self.cache
-                        .backdate(key, last_use.recency(now), arrival, now.time);
-                    // A client may have seen it missing.
-                    self.consumers.emit(
-                        || Change::Key(key, Cause::Replication, Effect::Whole),
-                        &mut self.cache,
-                        now.time,
-                    );
-                }
-                if !is_loaded {
-                    self.note_misfit(key, has_deadline, None);
-                    self.cache.delete(key, now.time);
-                    self.fit.dropped_count += 1;
-                    // A copy may lack only what can be evicted.
-                    if !self.may_drop(key, has_deadline) {
-                        self.give_up_copy(key.plain_range());
-                    }
+                self.cache
+                    .backdate(key, last_use.recency(now), arrival, now.time);
+                // A client may have seen it missing.
+                self.consumers.emit(
+                    || Change::Key(key, Cause::Replication, Effect::Whole),
+                    &mut self.cache,
+                    now.time,
+                );
+            }
+            if !is_loaded {
+                self.note_misfit(key, has_deadline, None);
+                self.cache.delete(key, now.time);
+                self.fit.dropped_count += 1;
+                // A copy may lack only what can be evicted.
+                if !self.may_drop(key, has_deadline) {
+                    self.give_up_copy(key.plain_range());
                 }
             }
         }
