@@ -16,7 +16,7 @@ pub struct System {
     /// Whether io_uring may be used.
     pub(crate) has_rings: bool,
     /// Those of all cores.
-    cpus: Vec<usize>,
+    pub(crate) cpus: Vec<usize>,
     pub(crate) snapshot_thread: SnapshotThread,
     pub(crate) flash_file: OnceLock<File>,
     is_stopping: Mutex<bool>,

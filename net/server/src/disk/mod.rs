@@ -3,5 +3,6 @@
 pub(crate) mod directory;
 pub(crate) mod files;
 mod flash;
+mod read_ahead;
 pub(crate) mod snapshots;
 pub(crate) mod writer;

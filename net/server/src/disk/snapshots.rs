@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
@@ -20,6 +20,7 @@ use glommio::{GlommioError, LocalExecutor};
 use rustix::fs::{Advice, FlockOperation, fadvise, flock};
 
 use super::files::{beside, sync_directory_of};
+use super::read_ahead::ReadAhead;
 use crate::start::threads::executor;
 use crate::system::System;
 
@@ -73,7 +74,10 @@ impl SnapshotFiles for System {
     }
 
     fn open_snapshot(&self, path: &Path) -> io::Result<Box<dyn ReadAt>> {
-        Ok(Box::new(OpenedSnapshot::new(File::open(path)?)?))
+        Ok(Box::new(OpenedSnapshot {
+            cpus: self.cpus.clone(),
+            ..OpenedSnapshot::new(File::open(path)?)?
+        }))
     }
 }
 
@@ -109,24 +113,43 @@ impl SnapshotThread {
 
 /// A snapshot's file, for reading.
 #[derive(Debug)]
-pub struct OpenedSnapshot(u64, File);
+pub struct OpenedSnapshot {
+    bytes_count: u64,
+    file: File,
+    /// Where its thread may run.
+    cpus: Vec<usize>,
+    read_ahead: OnceLock<Option<ReadAhead>>,
+}
 
 impl OpenedSnapshot {
     /// # Errors
     /// The file's length can't be read.
     pub fn new(file: File) -> io::Result<Self> {
         let _ = fadvise(&file, 0, None, Advice::Sequential);
-        Ok(Self(file.metadata()?.len(), file))
+        Ok(Self {
+            bytes_count: file.metadata()?.len(),
+            file,
+            cpus: Vec::new(),
+            read_ahead: OnceLock::new(),
+        })
     }
 }
 
 impl ReadAt for OpenedSnapshot {
     fn bytes_count(&self) -> u64 {
-        self.0
+        self.bytes_count
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.1.read_exact_at(buffer, offset)
+        self.file.read_exact_at(buffer, offset)
+    }
+
+    fn read_ahead(&self, offset: u64) -> bool {
+        let start = || ReadAhead::start(&self.file, self.bytes_count, self.cpus.clone());
+        self.read_ahead
+            .get_or_init(start)
+            .as_ref()
+            .is_none_or(|thread| thread.request(offset))
     }
 }
 

@@ -62,6 +62,14 @@ impl Backwards {
         }
     }
 
+    /// Has the next blocks read in the background. Until this is true, [`next`](Self::next) would make clients wait for the disk.
+    pub fn read_ahead(&self, contents: &Contents) -> bool {
+        self.parts
+            .iter()
+            .rfind(|(blocks, _)| !blocks.is_over())
+            .is_none_or(|(blocks, _)| blocks.read_ahead(contents))
+    }
+
     /// Like [`Blocks::next`].
     ///
     /// # Errors

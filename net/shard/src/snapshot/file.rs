@@ -46,6 +46,11 @@ pub trait ReadAt: Send + Sync {
     /// # Errors
     /// It can't be read, or ends before.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+
+    /// Has the bytes from an offset on read in the background. True once reading the first of them is unlikely to block.
+    fn read_ahead(&self, _offset: u64) -> bool {
+        true
+    }
 }
 
 impl ReadAt for Vec<u8> {
@@ -251,6 +256,15 @@ impl Blocks {
         self.offset
     }
 
+    /// See [`ReadAt::read_ahead`].
+    pub(super) fn read_ahead(&self, contents: &Contents) -> bool {
+        contents.file.read_ahead(self.offset)
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.next.number >= self.end
+    }
+
     /// The number of its next block.
     pub(super) fn number(&self) -> u64 {
         self.next.number
@@ -278,7 +292,7 @@ impl Blocks {
     /// # Errors
     /// A block is damaged or missing.
     pub fn next(&mut self, contents: &Contents, records: &mut Vec<u8>) -> Result<bool, Damage> {
-        if self.next.number >= self.end {
+        if self.is_over() {
             return Ok(false);
         }
         for _ in 0..SKIPPED_MAX {

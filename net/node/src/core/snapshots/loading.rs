@@ -142,7 +142,11 @@ impl Reader {
         };
         let stream = blocks.stream();
         if self.unapplied.is_none() {
-            if load.is_ahead(stream, &process.budget) {
+            if load.is_ahead(stream, &process.budget)
+                || backwards
+                    .as_ref()
+                    .is_some_and(|one| !one.read_ahead(&load.contents))
+            {
                 return Ok(Pace::Soon);
             }
             let has_block = match backwards {
