@@ -49,17 +49,17 @@ impl Cache {
     /// unless the value is a chain, a tree, or a collection with [room for it](Self::stamp_collections).
     ///
     /// A new or copied value has no stamp. A write in place keeps the old one, so the caller must replace it.
-    pub fn set_stamp(&mut self, key: &Key<'_>, stamp: NonZeroU128) {
+    pub fn set_stamp(&mut self, key: &Key<'_>, stamp: impl Into<Option<NonZeroU128>>) {
+        let stamp = stamp.into().map_or(0, NonZeroU128::get);
         let Some(handle) = self.find(key) else {
             return;
         };
         let meta = self.slab.meta(handle);
         if meta.has(Meta::CHAIN) {
-            Extensions::set_stamp(&mut self.slab, handle, meta, stamp.get());
+            Extensions::set_stamp(&mut self.slab, handle, meta, stamp);
         } else if let Some(place) = self.item(handle).packed().and_then(Packed::stamp_place) {
             let at = Layout::of(&self.slab, handle, meta).value_at() + place.start;
-            (self.slab.bytes_mut(handle, at, place.len()))
-                .copy_from_slice(&stamp.get().to_le_bytes());
+            (self.slab.bytes_mut(handle, at, place.len())).copy_from_slice(&stamp.to_le_bytes());
         }
     }
 

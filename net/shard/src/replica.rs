@@ -25,6 +25,7 @@ use pieces::Arriving;
 use pins::Pins;
 use std::cell::RefCell;
 
+pub(crate) use self::held_writes::UNLOGGED;
 use crate::{Cause, Change, Charge, Effect, Now, Shard};
 
 pub(crate) use held_writes::HeldWrites;

@@ -60,3 +60,19 @@ def more_shards_lose_no_protected_key(context):
             with loaded(server.port) as link:
                 require(link.ok("DBSIZE") == count < 20_000, server.log_tail())
                 require(b"\nshards:%d\r" % shards in link.ok("INFO"), f"it has not {shards} shards")
+
+
+@check(timeout=90, **ONCE)
+def a_collection_gets_only_its_changes(context):
+    with Cluster(context, 2, start=False) as cluster:
+        start_with_snapshots(cluster)
+        first, second = cluster.nodes
+        with first.connect() as link:
+            send_all(link, (("RPUSH", n % 40, os.urandom(SIZE)) for n in range(4_000)))
+            link.ok("WAIT", 1, 9_000)
+            second.terminate()
+            send_all(link, (("RPUSH", n, "new") for n in range(30)))
+        second.start()
+        cluster.wait_ready()
+        require((count := received_bytes(second)) < 1_000 * SIZE, f"it received {count} bytes")
+        cluster.verify()

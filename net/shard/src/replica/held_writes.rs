@@ -14,7 +14,7 @@ use crate::change::Effect;
 use crate::change::effect::ElementChanges;
 use crate::{Now, Shard};
 
-const UNLOGGED: Stamp = Stamp {
+pub(crate) const UNLOGGED: Stamp = Stamp {
     term: Epoch(u64::MAX),
     seq: Seq(0),
 };

@@ -1,5 +1,6 @@
 //! Applies the records of streams to shards, which need not be those that wrote them.
 
+use std::num::NonZeroU128;
 use std::sync::Arc;
 
 use fulmar_cluster::{Range, RangeSet, ShardIndex};
@@ -10,6 +11,7 @@ use fulmar_engine::{
 
 use super::Contents;
 use super::record::{Kind, Record, compressed, location};
+use super::stamps::{STAMP_LABEL, stamp};
 use super::summary::{Occasion, Stream, Summary};
 use super::uses::{USES_LABEL, Use, Uses};
 use crate::change::effect::apply_effect;
@@ -32,6 +34,7 @@ pub struct Placed<'a> {
     pub(super) record: Record<'a>,
     /// When its item was last used, if it completes one.
     pub(super) last_use: Option<Use>,
+    stamp: Option<NonZeroU128>,
     /// Effects on its value may follow. Only [`Backwards`](super::Backwards) knows that.
     pub(super) is_edited: bool,
     /// Those of its stream.
@@ -120,6 +123,9 @@ impl Stream {
                         .for_each(|place| all[place].last_use = Some(last_use));
                 }
             }
+            if let (STAMP_LABEL, Some(&Some(place))) = (record.label, places.last()) {
+                all[place].stamp = stamp(record.body);
+            }
             let mut databases = self.databases.iter().zip((0..).map(Database));
             // A database without items may be beyond those that there are now.
             let found = databases.find(|&(&(label, count), _)| label == record.label && count > 0);
@@ -140,6 +146,7 @@ impl Stream {
                 key,
                 record,
                 last_use: None,
+                stamp: None,
                 is_edited: false,
                 dictionaries: &self.dictionaries,
             });
@@ -255,6 +262,7 @@ impl Shard {
             dictionaries,
             last_use,
             is_edited,
+            stamp,
             ..
         } in &own
         {
@@ -285,6 +293,10 @@ impl Shard {
                     .is_some(),
                 _ => self.load_one((key, has_deadline), record, now),
             };
+            // The stamp after an effect is not known.
+            if self.replica.is_some() && (stamp.is_some() || record.kind == Kind::Edit) {
+                self.cache.set_stamp(key, *stamp);
+            }
             if let Some(last_use) = last_use {
                 let arrival = if self.fit.is_beside_clients {
                     Arrival::NewestFirst

@@ -14,6 +14,7 @@ mod load;
 mod outline;
 mod record;
 mod save;
+mod stamps;
 mod summary;
 mod uses;
 

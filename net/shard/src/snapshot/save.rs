@@ -13,6 +13,7 @@ use super::Format;
 use super::file::{BLOCK_HEADER_BYTES, BlockId};
 use super::outline::{Outline, Section};
 use super::record::{Kind, Label, Record, put_compressed, put_location};
+use super::stamps::put_stamp;
 use super::summary::{FLUSH_KEYS, FLUSH_LABEL, Stream};
 use super::uses::{Use, Uses};
 use crate::change::Consumer;
@@ -135,6 +136,9 @@ impl Saver {
         record.encode(&mut self.block);
         if kind.is_whole() {
             self.uses.push(self.item_use);
+            if let Some(stamp) = item.stamp() {
+                put_stamp(stamp, &mut self.body, &mut self.block);
+            }
         }
         self.partial = (!kind.is_whole()).then(|| (label, item.key().to_vec(), cursor));
     }
