@@ -76,3 +76,11 @@ def a_collection_gets_only_its_changes(context):
         cluster.wait_ready()
         require((count := received_bytes(second)) < 1_000 * SIZE, f"it received {count} bytes")
         cluster.verify()
+
+
+@check(timeout=90, **ONCE)
+def a_failover_can_be_undone_at_once(context):
+    with Cluster(context, 2, rebuild_delay=60) as cluster:
+        for node in cluster.nodes * 2:
+            cluster.operator("failover", node=node)
+            require(cluster.owners(node) == [node], f"{node} does not lead")

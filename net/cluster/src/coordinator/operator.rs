@@ -138,14 +138,15 @@ impl Coordinator {
             return;
         }
         let until = self.now.plus_ms(JOINER_MS);
-        let before = self.operator.failovers.insert(from, until);
-        if before.is_none_or(|before| before <= self.now) {
+        // The request of another node may have stood in this one's way.
+        let (now, count) = (self.now, self.operator.failovers.len());
+        self.operator.failovers.retain(|_, until| now < *until);
+        let has_expired = self.operator.failovers.len() < count;
+        if self.operator.failovers.insert(from, until).is_none() || has_expired {
             self.requests.note_change();
         }
         let delay_ms = self.config.rebuild_delay_ms;
         self.operator.keep_until = self.now.plus_ms(delay_ms);
-        let now = self.now;
-        self.operator.failovers.retain(|_, until| now < *until);
     }
 
     /// Repeats the requests that were made here.
