@@ -80,6 +80,7 @@ class Writes:
 
     def __init__(self, cluster):
         self.cluster, self.context = cluster, cluster.context
+        wait_until(lambda: not any(cluster.nodes[0].status()["moves"].values()), 30, "all ranges are in their places", 0.1)
         holders = cluster.holders()
         self.primary, self.replica = pair = holders[0]
         self.keys = [key for key in map(str, range(1000)) if holders[slot_of(key)] == pair]
