@@ -122,6 +122,7 @@ fn judge(
         let was_reported = timeline.inexact_at.values().any(|&at| at >= since);
         let may_be_behind = is_at_replica
             && (!timeline.is_calm()
+                || timeline.refilled_at >= Some(since)
                 || client.scene.setup.is_one_server()
                     && client.scene.setup.flash == Some(Disk::Faulty));
         let holds = sum == 0

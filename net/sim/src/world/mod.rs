@@ -274,6 +274,13 @@ impl World<'_> {
             why,
             now,
         );
+        if self.turns_count.is_multiple_of(16)
+            && self.scene.setup.is_one_server()
+            && self.scene.checkers().timeline.is_calm()
+            && process.has_incomplete_replica()
+        {
+            self.scene.checkers().timeline.refilled_at = Some(now);
+        }
         if process.has_flash {
             flash::demote_some(process, kernel);
         }

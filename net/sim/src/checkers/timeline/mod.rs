@@ -49,6 +49,8 @@ pub(crate) struct Timeline {
     pub(crate) without_reserve: Spans,
     /// It ran a long script.
     pub(crate) scripting: Spans,
+    /// When a replica was last seen being filled anew without any fault, since writes had outrun its log.
+    pub(crate) refilled_at: Option<u64>,
     /// When each start of a node has reported its nth failover that may have torn transactions.
     pub(crate) inexact_at: BTreeMap<(NodeId, Incarnation, u64), u64>,
     /// When each machine last evicted each key.
@@ -85,6 +87,7 @@ impl Timeline {
             scripting: Spans::default(),
             evicted_at: BTreeMap::new(),
             invalidated_at: BTreeMap::new(),
+            refilled_at: None,
             inexact_at: BTreeMap::new(),
             tally: RefCell::default(),
         }
