@@ -26,6 +26,7 @@ sys.path.insert(0, str(ROOT / "cli/tests/clients"))
 from checks import Configuration, Context
 from cluster import NO_ANSWER, Cluster, Node
 from harness import Server, free_port, wait_until
+from keeping.nodes import start_with_snapshots
 from resp import Connection
 
 RATE = 2_000
@@ -78,9 +79,7 @@ class Operations:
 def three_nodes(binary: Path, memory: str) -> Iterator[Operations]:
     context = Context(str(binary), None, Configuration(1, "borrow"), True, 1)
     with Cluster(context, 3, start=False, max_memory=memory, rebuild_delay=None, compression="off") as cluster:
-        for node in cluster.nodes:
-            node.flags["snapshot_dir"] = f"{node.directory}/snapshots"
-        cluster.start()
+        start_with_snapshots(cluster)
         yield Operations(cluster)
         for node in cluster.live():
             node.kill()
