@@ -445,6 +445,9 @@ class Cluster:
             return f"CLUSTER SLOTS: {error!r:.300}"
         if len({str(_canonical(entries)) for entries in maps}) != 1:
             return "the nodes' maps differ"
+        # A node that was ready in a branch may have been deposed since.
+        if reason := next(filter(None, map(Node.lacks, live)), None):
+            return reason
         covered = sum(last + 1 - first for first, last, *_ in maps[0])
         if covered != SLOTS:
             return f"{covered} slots are served"
