@@ -9,6 +9,7 @@ from cluster import Cluster
 from harness import require, wait_until
 from keeping.data import adding, frames, loaded, send_all
 from keeping.migration import tool
+from resp import Connection
 
 ONCE = {"shards": (1,), "only": "fulmar"}
 DAY = 86_400
@@ -48,7 +49,7 @@ def a_rebuild_keeps_the_read_keys(context):
         room, popular = fill_and_read(link, 32_000)
         cluster.nodes[2].kill()
         cluster.wait_ready(owners=2)
-        write(link, "new:", room // 4)
+        write(link, "new:", room // 3)
         require_kept(link, popular)
 
 
@@ -128,10 +129,15 @@ def a_replica_brings_back_from_flash_what_is_read(context):
             node.flags["flash_dir"] = f"{node.directory}/flash"
         cluster.start()
         primary, replica = cluster.nodes
-        keys = [f"{{{tag}}}{n}" for tag in [cluster.key_of(primary)] for n in range(2_000)]
-        with primary.connect() as link:
-            for key in keys:
-                link.ok("SET", key, os.urandom(20_000))
+        tag, names, keys = cluster.key_of(primary), [], []
+        with primary.connect() as link, Connection(replica.replica_port) as at_replica:
+            # A slow disk loses values. The last 1,700 may be in memory.
+            while len(keys) < 100:
+                for _ in range(100):
+                    names.append(f"{{{tag}}}{len(names)}")
+                    link.ok("SET", names[-1], os.urandom(20_000))
+                keys = existing(at_replica, existing(link, names[:-1_700])) if len(names) > 1_700 else []
+            context.note(f"{len(keys)} of {len(names) - 1_700} cold keys are on flash at both")
 
             def is_mirrored():
                 frames(link, (("GET", key) for key in keys[:100]))
