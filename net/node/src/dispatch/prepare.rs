@@ -59,6 +59,13 @@ impl<'n> Dispatcher<'n> {
             write_id,
             ..
         } = *footprint;
+        // Keys may have expired there by a later time than this core's. They must do so in all shards or in none.
+        if shards
+            .iter()
+            .any(|shard| tokens.shard(shard).cache().time() > self.now().time)
+        {
+            self.clock.read();
+        }
         let (may_delay, mut receipt) = (
             shards.iter().any(|shard| tokens.shard(shard).may_delay()),
             None,
