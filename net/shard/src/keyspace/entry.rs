@@ -349,27 +349,25 @@ impl<'s, 'k> Entry<'s, 'k> {
             reply.bulk_leased(Leased { shard, lease }, around);
             return Ok(());
         }
-        let _charge = match is_long
-            .then(|| self.reserve(bytes, Purpose::Reply))
-            .transpose()
-        {
-            // One string gets room on its way out as it did on its way in. So do those from flash, which can't be leased.
-            Err(_)
-                if bytes < usize::MAX && (reply.written().is_empty() || reply.takes_leases()) =>
-            {
-                Some(self.reserve(bytes, Purpose::Work)?)
-            }
-            reserved => reserved?,
-        };
-        let (value, [before, behind]) = (self.peek_any().expect("the key is live"), around);
-        let bytes_count = before.len() + range.len() + behind.len();
-        value.with_parts(|parts| {
-            reply.bulk_parts(
-                bytes_count,
-                &mut once(before).chain(parts.within(range)).chain(once(behind)),
+        if !is_long {
+            copy_around(
+                &self.peek_any().expect("the key is live"),
+                range,
+                around,
+                reply,
             );
-        });
-        Ok(())
+            return Ok(());
+        }
+        // One string gets room on its way out as it did on its way in. So do those from flash, which can't be leased.
+        let purposes: &[_] =
+            match bytes < usize::MAX && (reply.written().is_empty() || reply.takes_leases()) {
+                true => &[Purpose::Reply, Purpose::Work],
+                false => &[Purpose::Reply],
+            };
+        self.with_room(bytes, purposes, |value| {
+            copy_around(value, range, around, reply);
+        })
+        .map(drop)
     }
 
     /// The length of a buffer beyond which no value is copied into it. It is less if many clients have long replies.
@@ -390,23 +388,36 @@ impl<'s, 'k> Entry<'s, 'k> {
         match self.peek_string()?.map_or(0, |value| value.len()) {
             ..LEASED_BYTES_MIN => Ok(None),
             bytes_count => self
-                .reserve(count * bytes_count, Purpose::Reply)
-                .or_else(|_| self.reserve(count * bytes_count, Purpose::Work))
+                .with_room(
+                    count * bytes_count,
+                    &[Purpose::Reply, Purpose::Work],
+                    |_| {},
+                )
                 .map(Some),
         }
     }
 
-    fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<Charge, CommandError> {
-        let (lease, mut charge) = (
-            self.shard
-                .cache
-                .hold(&self.key, self.now.time)
-                .expect("the key is live"),
-            Charge::new(Account::Commands, &self.shard.budget),
-        );
-        let reserved = charge.reserve(bytes, purpose, self.shard);
+    /// Reserves memory for the first of these purposes that has room, and visits its value. The key may be evicted right after.
+    fn with_room(
+        &mut self,
+        bytes: usize,
+        purposes: &[Purpose],
+        visit: impl FnOnce(&ItemValue<'_>),
+    ) -> Result<Charge, CommandError> {
+        let lease = self
+            .shard
+            .cache
+            .hold(&self.key, self.now.time)
+            .expect("the key is live");
+        let mut charge = Charge::new(Account::Commands, &self.shard.budget);
+        let has_room = purposes
+            .iter()
+            .any(|&purpose| charge.reserve(bytes, purpose, self.shard).is_ok());
+        if has_room {
+            visit(&self.shard.cache.leased_value(&lease));
+        }
         self.shard.cache.release(lease);
-        reserved.map(|()| charge).or(Err(CommandError::OutOfMemory))
+        has_room.then_some(charge).ok_or(CommandError::OutOfMemory)
     }
 
     /// Replaces its value. Without an `event` the key counts as new, and the caller reports one.
@@ -438,8 +449,8 @@ impl<'s, 'k> Entry<'s, 'k> {
             }),
             Content::Chain(staged) if self.exists() => {
                 let is_string = self.peek_string().map(drop);
-                let charge =
-                    is_string.and_then(|()| self.reserve(staged.chain.len(), Purpose::Work));
+                let charge = is_string
+                    .and_then(|()| self.with_room(staged.chain.len(), &[Purpose::Work], |_| {}));
                 if let Err(error) = charge {
                     self.shard.free_staged(staged);
                     return Err(error);
@@ -489,4 +500,19 @@ impl<'s, 'k> Entry<'s, 'k> {
         }
         exists
     }
+}
+
+fn copy_around(
+    value: &ItemValue<'_>,
+    range: Range<usize>,
+    [before, behind]: [&[u8]; 2],
+    reply: &mut dyn ValueSink,
+) {
+    let bytes_count = before.len() + range.len() + behind.len();
+    value.with_parts(|parts| {
+        reply.bulk_parts(
+            bytes_count,
+            &mut once(before).chain(parts.within(range)).chain(once(behind)),
+        );
+    });
 }
