@@ -28,11 +28,8 @@ pub(crate) fn report_drain(process: &Process) -> Option<Unsaved> {
         }
     }
     if let Some((view, range_bytes)) = shared.views.current().zip(bytes.checked_div(ranges_count)) {
-        unsaved.ranges = unsaved.ranges.max(report_small_primaries(
-            process,
-            view.topology(),
-            range_bytes,
-        ));
+        let crowded_count = report_small_primaries(process, view.topology(), range_bytes);
+        unsaved.ranges = unsaved.ranges.max(crowded_count.min(ranges_count));
     }
     if unsaved == Unsaved::default() {
         return None;
