@@ -8,7 +8,7 @@
 //! primary from where it was, and leads only if no better copy is there.
 
 use super::codec::{decode_history, decode_value, encode_history, encode_value};
-use super::copy::{Completeness, RangeCopy};
+use super::copy::{Completeness, RangeCopy, State};
 use super::limits::{PART_BYTES_MAX, SAVED_CHANGED_KEYS_BYTES_MAX};
 use super::merge::{Forgotten, GapCursor};
 use super::{History, Replication};
@@ -154,6 +154,13 @@ impl Replication {
         {
             copy.completeness = Completeness::Incomplete;
         }
+    }
+
+    /// Whether its copy of a range is merged, and only waits for its turn to be filled anew.
+    pub fn is_outdated(&self, range: Range) -> bool {
+        self.copies
+            .get(range)
+            .is_some_and(|copy| copy.state == State::Outdated)
     }
 
     /// The ranges of which it has a complete copy, however old.

@@ -19,6 +19,7 @@ pub(crate) fn witnesses() -> impl Iterator<Item = String> {
 pub(crate) struct Losses {
     /// Some node has counted lost ranges, or has said at its exit that it gave some up.
     pub(crate) is_reported: bool,
+    pub(crate) has_drained_into_smaller: bool,
     pub(crate) is_snapshot_damaged: bool,
     /// When all copies and snapshots had the witnesses.
     pub(crate) written_at: Option<u64>,
@@ -39,7 +40,12 @@ impl Losses {
                     .unwrap_or_default(),
             );
             let is_here = |key: &String| {
-                complete.contains(Range::of(key.as_bytes()))
+                let range = Range::of(key.as_bytes());
+                // An outdated copy can have its turn before its node notices that the primary has died.
+                complete.contains(range)
+                    && !shard
+                        .replication()
+                        .is_some_and(|one| one.is_outdated(range))
                     && cache.peek(&cache.key(key.as_bytes()), Time(0)).is_some()
             };
             self.seen
@@ -87,9 +93,12 @@ impl Losses {
             machines: 0,
             span: 0..now,
         };
+        // A drain also reports the keys that smaller nodes had no room for.
+        let has_drained_into_less = setup.is_memory_full && self.has_drained_into_smaller;
         require(
             !self.is_reported
                 || is_lost
+                || timeline.excuse(Excuse::Evicted, all, has_drained_into_less)
                 || timeline.excuse(Excuse::IncompleteCopy, all, timeline.has_lost_copies(all)),
             || "a loss was reported, but there was none".to_owned(),
         )

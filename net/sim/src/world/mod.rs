@@ -318,6 +318,11 @@ impl World<'_> {
                 .node
                 .report_drain()
                 .is_some_and(|lost| lost.ranges > 0);
+            let memory_bytes = process.memory_bytes_max;
+            self.scene.checkers().losses.has_drained_into_smaller |= self.processes[..REFERENCE]
+                .iter()
+                .flatten()
+                .any(|other| other.memory_bytes_max < memory_bytes);
             self.kill(machine, true);
         }
     }
