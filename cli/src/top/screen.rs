@@ -19,7 +19,7 @@ const CHARTS: [Column; 5] = [
 
 /// Each with its title and field.
 #[rustfmt::skip]
-const TABLES: [(&str, &str, &[Column]); 7] = [
+const TABLES: [(&str, &str, &[Column]); 8] = [
     ("Prefixes", "prefixes", &[
         ("prefix", "prefix", text), ("memory", "bytes", bytes), ("saved", "saved_bytes", bytes), ("keys", "keys", count), ("TTL", "ttl_share", percent),
         ("reads/s", "reads", count), ("hits", "hit_ratio", percent), ("writes/s", "writes", count), ("evicted/s", "evictions", count),
@@ -35,6 +35,10 @@ const TABLES: [(&str, &str, &[Column]); 7] = [
     ("Shares", "shares", &[
         ("share", "name", text), ("memory", "bytes", bytes), ("min", "min_bytes", bytes), ("max", "max_bytes", bytes), ("keys", "keys", count),
         ("hits", "hit_ratio", percent), ("with 2x", "doubled_hit_ratio", percent), ("evict/s", "evictions", count),
+    ]),
+    ("Flash", "tiers", &[
+        ("tier", "name", text), ("used", "bytes", bytes), ("size", "max_bytes", bytes), ("keys", "keys", count), ("hits", "hits", count),
+        ("written", "written_bytes", bytes), ("p50", "p50_us", micros), ("p99", "p99_us", micros),
     ]),
 ];
 const COLUMN_WIDTH: u16 = 9;
