@@ -35,6 +35,8 @@ pub enum Loss {
     Value,
     /// A string on flash.
     Stub,
+    /// A stub that could not be restored, since its record had been overwritten.
+    Record,
     /// Only a follower's copy of such a string, until that is read.
     Copy,
     /// A value that another node has deleted or replaced, in a write that was discarded.

@@ -16,6 +16,7 @@ use crate::config::{Config, ConfigError, PAGES_COUNT_MIN};
 use crate::eviction::Eviction;
 use crate::ghost::Ghost;
 use crate::index::Index;
+use crate::key::Key;
 use crate::limits::{
     EVACUATED_CHUNKS_MAX, PAGE_BYTES, PAGES_PER_RESERVED, RESERVED_PAGES_MAX, RETURNED_PAGES_MAX,
 };
@@ -47,6 +48,17 @@ pub enum Need {
     Loan,
     /// The same for a share below its minimum.
     Minimum,
+}
+
+/// How far the work is behind that makes room without losing items: writing to flash, or compressing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lag {
+    /// Waiting is of no use.
+    None,
+    /// Bulk writes should wait.
+    Some,
+    /// More writes would cost items.
+    Much,
 }
 
 /// A cache asks for this fraction of its limit at a time, and at least for some pages.
@@ -190,7 +202,7 @@ impl Cache {
             + self
                 .flash
                 .as_ref()
-                .map_or(0, |tier| tier.writer.bytes_max + STUB_RESERVE_BYTES)
+                .map_or(0, |tier| tier.bytes() + STUB_RESERVE_BYTES)
     }
 
     /// What no share can have: these tables, the index, and both reserves.
@@ -212,7 +224,21 @@ impl Cache {
         free_count.saturating_sub(self.reserve_count(pages_count)) * PAGE_BYTES
     }
 
-    /// The same, and the free nodes of trees, which can be moved together into free pages.
+    /// Whether so many bytes for a key, or for any, would displace items.
+    pub fn lacks_room(&self, key: Option<&Key<'_>>, bytes: usize) -> bool {
+        let is_full = |share| {
+            self.is_divided()
+                && self.shares.usage().bytes_of(share) + bytes + PAGE_BYTES
+                    > self.shares[share].bytes_max
+        };
+        self.free_bytes() + self.supply_bytes() < bytes + PAGE_BYTES
+            || key.map_or_else(
+                || self.lists.shares().any(is_full),
+                |key| is_full(self.share_of(key)),
+            )
+    }
+
+    /// [`free_bytes`](Self::free_bytes), and the free nodes of trees, which can be moved together into free pages.
     pub fn unused_bytes(&self) -> usize {
         self.free_bytes()
             + self
@@ -329,7 +355,7 @@ impl Cache {
     }
 
     /// Tells the slab how many pages the limit leaves.
-    fn count_pages(&mut self) {
+    pub(super) fn count_pages(&mut self) {
         let others = self.side_bytes() + self.reserved_bytes;
         let left = self.config.memory_bytes_max.saturating_sub(others);
         // Every page that was ever touched has an entry in the table, resident or not.

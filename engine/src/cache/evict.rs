@@ -208,15 +208,18 @@ impl Cache {
         if bin.has_nodes() && self.free_dead_of(bin.share) {
             return true;
         }
-        let victim = if self.has_strays() {
+        self.next_victim(bin)
+            .inspect(|&victim| self.evict(victim))
+            .is_some()
+    }
+
+    #[inline(always)]
+    pub(super) fn next_victim(&mut self, bin: Bin) -> Option<Handle> {
+        if self.has_strays() {
             self.victim_among_strays(bin)
         } else {
             self.victim(bin)
-        };
-        if let Some(handle) = victim {
-            self.evict(handle);
         }
-        victim.is_some()
     }
 
     /// Frees the chunks of a victim, whose string may go to flash.

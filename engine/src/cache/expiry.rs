@@ -47,7 +47,8 @@ impl Cache {
         let work_max = work_max.min(ADVANCE_WORK_MAX);
         // Pages that were being made resident when the limit fell can be given back only now.
         self.slab.trim();
-        if self.slab.is_over() {
+        let may_shrink = !self.awaits_flash();
+        if self.slab.is_over() && may_shrink {
             self.continue_shrinking();
             if self.evacuation.is_some() && self.evacuate(work_max.min(EVACUATED_CHUNKS_MAX)) {
                 return true;
@@ -57,8 +58,8 @@ impl Cache {
         self.long_reads.drop_idle(now);
         let has_more = self.return_unneeded()
             | self.remove_flushed(work_max)
-            | self.evict_overwritten(work_max)
-            | (self.sort(work_max) || self.is_divided() && self.advance_shares(work_max));
+            | (self.sort(work_max)
+                || self.is_divided() && may_shrink && self.advance_shares(work_max));
         for _ in 0..work_max {
             match self.wheel.step(&mut self.slab, self.held_at.unwrap_or(now)) {
                 Step::Moved => {}
@@ -74,6 +75,7 @@ impl Cache {
     pub fn next_deadline(&self) -> Option<Time> {
         match self.has_dead_trees() {
             true => Some(self.latest),
+            false if self.awaits_flash() => Some(Time(self.latest.0 + 1)),
             false => self
                 .wheel
                 .next_due()

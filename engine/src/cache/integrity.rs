@@ -101,6 +101,15 @@ impl Cache {
             .map(|handle| self.item(handle));
         let (stubs, others): (Vec<_>, Vec<_>) = items.partition(|item| item.stub().is_some());
         assert_eq!(stubs.len() as u64, self.flash_stats().items, "stubs");
+        if let Some(tier) = &self.flash {
+            tier.check_integrity(stubs.iter().filter_map(|item| {
+                Some((
+                    item.stub()?,
+                    self.slab.bin_of(item.handle()).share,
+                    self.slab.meta(item.handle()).kind() == Kind::Item,
+                ))
+            }));
+        }
         let (mut count, mut saved_bytes) = (0, 0);
         for item in others.iter().filter(|item| item.envelope().is_some()) {
             count += 1;

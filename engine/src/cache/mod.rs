@@ -66,13 +66,14 @@ mod write;
 use std::sync::Arc;
 
 use budget::Unneeded;
-pub use budget::{Need, Supply};
+pub use budget::{Lag, Need, Supply};
 pub use chain::{Chain, Rooms};
 pub use collections::{Draft, PackedCopy};
 pub use compress::Guide;
 pub use editor::{Editor, Put};
 use evacuate::Evacuation;
 use field_timers::FieldTimers;
+pub use flash::Reclaim;
 pub use idle::Idleness;
 pub use lease::Lease;
 use lease::LeaseTable;
@@ -369,7 +370,7 @@ impl Cache {
         self.free_unused_dictionaries();
         self.resume_stalled();
         self.tick_shares();
-        self.flash.iter_mut().for_each(|tier| tier.tick());
+        self.tick_flash();
     }
 
     /// Sets the counters of events to zero.

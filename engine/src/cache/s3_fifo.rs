@@ -63,7 +63,7 @@ pub(super) fn is_tail_idle(lists: &mut Lists, slab: &mut Slab, list: ListId) -> 
 }
 
 /// The list whose tail is next.
-fn next_list(lists: &Lists, bin: Bin) -> ListId {
+pub(super) fn next_list(lists: &Lists, bin: Bin) -> ListId {
     let first = ListId::new(bin, ListKind::First);
     let main = ListId::new(bin, ListKind::Main);
     let (first_count, main_count) = (lists.count(first), lists.count(main));

@@ -53,6 +53,7 @@ struct Entry {
     copy: Arc<Dictionary>,
     original: Weak<Dictionary>,
     stubs_count: usize,
+    digest: u64,
 }
 
 impl Dictionaries {
@@ -67,6 +68,7 @@ impl Dictionaries {
         let number = (1..=u8::MAX).find(|&number| self.get(number).is_none())?;
         self.0.push(Entry {
             number,
+            digest: xxhash_rust::xxh3::xxh3_64(copy.bytes()),
             copy,
             original: Arc::downgrade(original),
             stubs_count: 0,
@@ -79,6 +81,14 @@ impl Dictionaries {
             .iter()
             .find(|one| one.number == number)
             .map(|one| &one.copy)
+    }
+
+    /// Tells a dictionary from others that had its number.
+    pub(super) fn digest(&self, number: u8) -> u64 {
+        self.0
+            .iter()
+            .find(|one| one.number == number)
+            .map_or(0, |one| one.digest)
     }
 
     pub(super) fn count(&mut self, number: u8, sign: isize) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::{Arc, OnceLock};
 
-use super::Location;
+use super::{Location, record};
 
 /// A string that nobody has asked for during so many ticks is dropped.
 const IDLE_TICKS_MAX: u8 = 10;
@@ -25,12 +25,51 @@ pub enum Availability {
 pub struct Fetch {
     /// What to read.
     pub location: Location,
+    /// It is for compaction, and gets several records as they are. Nobody waits for it, so it has no time-out.
+    pub is_raw: bool,
     value: OnceLock<Option<Box<[u8]>>>,
     /// What accounts for its memory.
     _charge: Box<dyn Debug + Send + Sync>,
 }
 
 impl Fetch {
+    pub(super) fn of_records(
+        position: u64,
+        bytes: usize,
+        charge: Box<dyn Debug + Send + Sync>,
+    ) -> Arc<Self> {
+        let len = bytes - record::HEADER_BYTES;
+        let location = Location {
+            position,
+            len,
+            stored_len: len,
+            checksum: 0,
+            dictionary: None,
+        };
+        Arc::new(Self {
+            location,
+            is_raw: true,
+            value: OnceLock::new(),
+            _charge: charge,
+        })
+    }
+
+    /// What it is to [end](Self::end) with, from the blocks of its location.
+    pub fn decode(&self, blocks: &[u8]) -> Option<Box<[u8]>> {
+        match self.is_raw {
+            true => blocks.get(self.location.in_blocks()).map(Box::from),
+            false => self.location.decode(blocks).map(Box::from),
+        }
+    }
+
+    /// The stored bytes of one of a raw read's records, unless that is damaged.
+    pub(crate) fn stored(&self, location: &Location) -> Option<&[u8]> {
+        location.stored(
+            self.value()?
+                .get(usize::try_from(location.position - self.location.position).ok()?..)?,
+        )
+    }
+
     /// Gives it its string; `None` if that is lost. Only the first call counts.
     pub fn end(&self, value: Option<Box<[u8]>>) {
         let _ = self.value.set(value);
@@ -41,7 +80,7 @@ impl Fetch {
     }
 
     /// `None` if it has failed.
-    pub(super) fn availability(&self) -> Option<Availability> {
+    pub(crate) fn availability(&self) -> Option<Availability> {
         self.value
             .get()
             .map_or(Some(Availability::Coming), |value| {
@@ -70,6 +109,7 @@ impl Fetches {
     ) -> Arc<Fetch> {
         let fetch = Arc::new(Fetch {
             location,
+            is_raw: false,
             value: OnceLock::new(),
             _charge: charge,
         });

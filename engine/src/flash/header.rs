@@ -1,21 +1,60 @@
-//! The first block of the file. Integers are little-endian.
+//! The first block of the file, and what the *positions* of records mean. Integers are little-endian.
 //!
 //! ```text
-//! "FULMARFL" | version u32 | id u64 | length of the file u64 | zeros
+//! "FULMARFL" | version u32 | id u64 | length of the file u64 | length of the ring u64 | for each region: generation u16, is saved u8 | zeros
+//! position:  1 | generation of its region, 16 bits | offset behind the header, 47 bits
 //! ```
+//! Version 1 ends behind the length of the file. It was a ring, and its positions, whose top bit is 0, count all bytes ever written.
 
 use super::BLOCK_BYTES;
+use super::grid::Grid;
 
 const MAGIC: [u8; 8] = *b"FULMARFL";
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
+const OFFSET_BITS: u32 = 47;
+const HAS_GENERATION: u64 = 1 << 63;
+
+/// Counts how often a region was emptied, so that an old position does not pass for a new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Generation(pub(super) u16);
+
+impl Generation {
+    /// That of a region whose records are from version 1, or from a file of another size.
+    pub(super) const MIXED: Self = Self(0);
+
+    pub(super) fn of(position: u64) -> Option<Self> {
+        u16::try_from(position.checked_sub(HAS_GENERATION)? >> OFFSET_BITS)
+            .ok()
+            .map(Self)
+    }
+
+    pub(super) fn position(self, offset: u64) -> u64 {
+        HAS_GENERATION | u64::from(self.0) << OFFSET_BITS | offset
+    }
+
+    pub(super) fn next(self) -> Self {
+        Self(self.0.checked_add(1).unwrap_or(1))
+    }
+}
+
+/// What the file says of a region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct RegionEntry {
+    pub(super) generation: Generation,
+    /// A snapshot may point into it.
+    pub(super) is_saved: bool,
+}
 
 /// What a file says of itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
     /// A snapshot names its file by this.
     pub id: u64,
-    /// The length of the file, in whole blocks.
+    /// The length of the file, in whole blocks. It is longer while it [has a surplus](Self::has_surplus).
     pub file_bytes: u64,
+    pub(super) ring_bytes: u64,
+    /// The last one is for the surplus.
+    pub(super) regions: Vec<RegionEntry>,
 }
 
 /// Why a file is not used.
@@ -30,22 +69,36 @@ pub enum HeaderError {
 
 impl Header {
     /// That of a new file of at most so many bytes.
-    pub const fn new(id: u64, bytes_max: u64) -> Self {
+    pub fn new(id: u64, bytes_max: u64) -> Self {
+        let file_bytes = (bytes_max - bytes_max % BLOCK_BYTES as u64)
+            .clamp(Grid::FILE_BYTES_MIN, 1 << (OFFSET_BITS - 1));
+        let (grid, empty) = (
+            Grid::new(file_bytes),
+            RegionEntry {
+                generation: Generation(1),
+                is_saved: false,
+            },
+        );
         Self {
             id,
-            file_bytes: bytes_max - bytes_max % BLOCK_BYTES as u64,
+            file_bytes,
+            ring_bytes: grid.bytes,
+            regions: vec![empty; grid.count + 1],
         }
     }
 
     /// A whole block.
-    pub fn encode(self) -> Vec<u8> {
-        let mut block = [
-            &MAGIC[..],
-            &VERSION.to_le_bytes(),
-            &self.id.to_le_bytes(),
-            &self.file_bytes.to_le_bytes(),
-        ]
-        .concat();
+    pub fn encode(&self) -> Vec<u8> {
+        let mut block = [&MAGIC[..], &VERSION.to_le_bytes()].concat();
+        block.extend(
+            [self.id, self.file_bytes, self.ring_bytes]
+                .map(u64::to_le_bytes)
+                .as_flattened(),
+        );
+        for region in &self.regions {
+            block.extend(region.generation.0.to_le_bytes());
+            block.push(region.is_saved.into());
+        }
         block.resize(BLOCK_BYTES, 0);
         block
     }
@@ -53,31 +106,90 @@ impl Header {
     /// # Errors
     /// See [`HeaderError`].
     pub fn decode(block: &[u8]) -> Result<Self, HeaderError> {
-        let fields = || {
-            let (&version, rest) = block.strip_prefix(&MAGIC)?.split_first_chunk()?;
-            let (&id, rest) = rest.split_first_chunk()?;
-            Some((
-                u32::from_le_bytes(version),
-                Self::new(
-                    u64::from_le_bytes(id),
-                    u64::from_le_bytes(*rest.first_chunk()?),
-                ),
-            ))
-        };
-        match fields() {
-            Some((VERSION, header)) if header.ring_bytes() > 0 => Ok(header),
-            Some((version, _)) if version > VERSION => Err(HeaderError::Newer(version)),
-            _ => Err(HeaderError::Damaged),
+        let (&version, rest) = block
+            .strip_prefix(&MAGIC)
+            .and_then(<[u8]>::split_first_chunk)
+            .ok_or(HeaderError::Damaged)?;
+        match u32::from_le_bytes(version) {
+            version @ 1..=VERSION => Self::decode_fields(version, rest).ok_or(HeaderError::Damaged),
+            0 => Err(HeaderError::Damaged),
+            version => Err(HeaderError::Newer(version)),
         }
     }
 
-    /// What the file has for records.
-    pub const fn ring_bytes(self) -> u64 {
-        self.file_bytes.saturating_sub(BLOCK_BYTES as u64)
+    fn decode_fields(version: u32, mut rest: &[u8]) -> Option<Self> {
+        let mut number = || Some(u64::from_le_bytes(*rest.split_off(..8)?.first_chunk()?));
+        let mut header = Self::new(number()?, number()?);
+        if version == 1 {
+            header.regions.split_last_mut()?.1.fill(RegionEntry {
+                generation: Generation::MIXED,
+                is_saved: true,
+            });
+            return Some(header);
+        }
+        header.ring_bytes = number().filter(|bytes| (1..1 << OFFSET_BITS).contains(bytes))?;
+        for region in &mut header.regions {
+            let &[low, high, is_saved] = rest.split_off(..3)?.first_chunk()?;
+            *region = RegionEntry {
+                generation: Generation(u16::from_le_bytes([low, high])),
+                is_saved: is_saved != 0,
+            };
+        }
+        Some(header)
     }
 
-    /// Where a position of the log lies in the file.
-    pub const fn offset_of(self, position: u64) -> u64 {
-        BLOCK_BYTES as u64 + position % self.ring_bytes()
+    /// Whether records lie behind `file_bytes`, since the file is being made smaller.
+    pub fn has_surplus(&self) -> bool {
+        self.regions.last().is_some_and(|surplus| surplus.is_saved)
+    }
+
+    /// Where a position lies in the file.
+    pub fn offset_of(&self, position: u64) -> u64 {
+        BLOCK_BYTES as u64 + self.offset_in_grid(position)
+    }
+
+    pub(super) fn offset_in_grid(&self, position: u64) -> u64 {
+        match Generation::of(position) {
+            Some(_) => position % (1 << OFFSET_BITS),
+            None => position % self.ring_bytes,
+        }
+    }
+
+    /// Whether a snapshot's record was still there when this was written.
+    pub(super) fn has(&self, position: u64, bytes: u64) -> bool {
+        Grid::new(self.file_bytes)
+            .pieces(self.offset_in_grid(position), bytes)
+            .all(|(region, _)| {
+                let RegionEntry {
+                    generation,
+                    is_saved,
+                } = self.regions[region];
+                is_saved
+                    && (generation == Generation::MIXED
+                        || Some(generation) == Generation::of(position))
+            })
+    }
+
+    /// The same file with another length.
+    pub(super) fn resized(&self, file_bytes: u64) -> Self {
+        let mut resized = Self {
+            ring_bytes: self.ring_bytes,
+            ..Self::new(self.id, file_bytes)
+        };
+        if resized.file_bytes == self.file_bytes {
+            return self.clone();
+        }
+        let (old, new) = (Grid::new(self.file_bytes), Grid::new(resized.file_bytes));
+        for (region, entry) in resized.regions.iter_mut().enumerate() {
+            let span = new.span(region);
+            let is_saved = old
+                .pieces(span.start, span.end - span.start)
+                .any(|(one, _)| self.regions[one].is_saved);
+            *entry = RegionEntry {
+                generation: Generation::MIXED,
+                is_saved,
+            };
+        }
+        resized
     }
 }

@@ -1,15 +1,37 @@
-//! The log that all caches of a process share. A *position* in it only grows, and the file has the last so many bytes.
+//! The file as all caches of a process share it.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{AcqRel, Relaxed};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::dictionaries::Copies;
-use super::{BLOCK_BYTES, Header, Queue, Segment};
+use super::header::Generation;
+use super::planner::{Mailbox, Planner};
+use super::regions::Regions;
+use super::space::{Extent, Space, Stream};
+use super::{Header, Location, Queue, Segment};
+use crate::Shares;
 
-/// Hands out the room in a file.
+/// How a file is used.
+#[derive(Clone, Debug, Default)]
+pub struct LogConfig {
+    /// The length that it is to have. It must have at least that already.
+    pub file_bytes: u64,
+    /// What [`Log::ring_head`] was for the snapshot that will be loaded.
+    pub ring_head: u64,
+    /// Another number at each start.
+    pub random: u64,
+    /// The caches that will use it.
+    pub caches_count: usize,
+    /// The most dictionaries that its records may need.
+    pub dictionaries_max: usize,
+    /// The strings of these keys are not compressed.
+    pub exempt_prefixes: Vec<String>,
+}
+
+/// Hands out the room in a file, and takes it back.
 pub struct Log {
-    /// That of its file.
+    /// That of its file. Its regions are as they were at the start.
     pub header: Header,
     /// The segments that are to be written. Each is dropped when that is over, whatever the result.
     pub unwritten: Queue<Arc<Segment>>,
@@ -17,33 +39,53 @@ pub struct Log {
     pub credit: AtomicI64,
     /// Whether plain strings may be compressed.
     pub compresses: AtomicBool,
-    exempt_prefixes: Vec<String>,
-    head: AtomicU64,
+    pub(super) config: LogConfig,
     pub(super) dictionaries: Copies,
+    pub(crate) regions: Arc<Regions>,
+    state: Mutex<(Space, Planner)>,
+    /// Some write has needed room since the last tick.
+    has_writers: AtomicBool,
+    /// Copies from the space, to be read without the lock.
+    room_bytes: AtomicU64,
+    is_short: AtomicBool,
+    is_wanted: AtomicBool,
+    revision: AtomicU64,
+    synced_revision: AtomicU64,
 }
 
 impl Log {
-    /// A log that goes on at `head`. It keeps at most `dictionaries_max`, and compresses no key with one of these prefixes.
-    pub fn new(
-        header: Header,
-        head: u64,
-        dictionaries_max: usize,
-        exempt_prefixes: Vec<String>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
+    /// The log of a file that has this header.
+    pub fn new(found: Header, config: LogConfig) -> Arc<Self> {
+        let header = found.resized(config.file_bytes);
+        let regions = Regions::new(&header, found, config.ring_head);
+        let space = Space::new(
+            &header,
+            Arc::clone(&regions),
+            Generation((config.random >> 48) as u16).next(),
+        );
+        let log = Self {
             header,
             unwritten: Queue::default(),
-            credit: AtomicI64::new(i64::MAX),
-            compresses: AtomicBool::new(false),
-            exempt_prefixes,
-            head: AtomicU64::new(head.min(u64::MAX / 2).next_multiple_of(BLOCK_BYTES as u64)),
-            dictionaries: Copies::new(dictionaries_max),
-        })
+            credit: i64::MAX.into(),
+            compresses: false.into(),
+            dictionaries: Copies::new(config.dictionaries_max),
+            config,
+            regions,
+            state: Mutex::new((space, Planner::default())),
+            has_writers: false.into(),
+            room_bytes: 0.into(),
+            is_short: false.into(),
+            is_wanted: false.into(),
+            revision: 0.into(),
+            synced_revision: 0.into(),
+        };
+        log.change(|space, _| space.refill());
+        Arc::new(log)
     }
 
-    /// The position behind the last segment.
-    pub fn head(&self) -> u64 {
-        self.head.load(Relaxed)
+    /// How far a file had been written while it had version 1. Snapshots keep this.
+    pub fn ring_head(&self) -> u64 {
+        self.regions.ring_head
     }
 
     /// The memory of its dictionaries.
@@ -51,19 +93,87 @@ impl Log {
         self.dictionaries.bytes()
     }
 
-    /// Whether a position has been handed out, and not overwritten.
-    pub fn has(&self, position: u64) -> bool {
-        (1..=self.header.ring_bytes()).contains(&self.head().wrapping_sub(position))
+    /// Whether a record's room has not been given to others.
+    pub fn has(&self, location: &Location) -> bool {
+        self.regions.has(location.position, location.record_bytes())
     }
 
-    /// Whether it is in the eighth that is overwritten next, or gone.
-    pub(crate) fn is_old(&self, position: u64) -> bool {
-        self.head().wrapping_sub(position) > self.header.ring_bytes() / 8 * 7
+    // --- taking room back ---
+
+    /// Decides what to compact or evict, if anything has changed. True if all caches have to [reclaim](crate::Cache::reclaim_flash).
+    /// Unless it `may_reclaim`, it spares what a snapshot may point to.
+    #[inline]
+    pub fn plan(&self, shares: &Shares, may_reclaim: bool) -> bool {
+        self.regions.has_changed.load(Relaxed)
+            && self.regions.has_changed.swap(false, AcqRel)
+            && self.change(|space, planner| {
+                space.may_reclaim = may_reclaim;
+                space.refill();
+                may_reclaim && planner.plan(space, shares, self.has_writers.load(Relaxed))
+            })
+    }
+
+    /// To be called several times a second.
+    pub fn tick(&self) {
+        self.state().1.tried.clear();
+        self.has_writers.store(false, Relaxed);
+        self.regions.note_change();
+    }
+
+    // --- the header ---
+
+    /// A snapshot has all present stubs.
+    pub fn note_snapshot(&self) {
+        self.state().0.note_snapshot();
+    }
+
+    /// Asks for a sync of the file, and returns what [`is_synced`](Self::is_synced) takes.
+    pub fn request_sync(&self) -> u64 {
+        self.change(|space, _| {
+            space.revision += 1;
+            space.revision
+        })
+    }
+
+    /// Whether this revision of the header is durable, and all that was written before it.
+    pub fn is_synced(&self, revision: u64) -> bool {
+        self.synced_revision.load(Relaxed) >= revision
+    }
+
+    /// Whether [`sync`](Self::sync) has to be called.
+    #[inline]
+    pub fn needs_sync(&self) -> bool {
+        !self.is_synced(self.revision.load(Relaxed))
+    }
+
+    /// Has `save` write the header and make the file durable. One caller at a time.
+    ///
+    /// # Errors
+    /// Those of `save`.
+    pub fn sync<E>(&self, save: impl FnOnce(&Header) -> Result<(), E>) -> Result<(), E> {
+        let (regions, revision) = self.change(|space, _| (space.entries(), space.revision));
+        save(&Header {
+            regions,
+            ..self.header
+        })?;
+        self.change(|space, _| space.note_synced(revision));
+        self.synced_revision.store(revision, Relaxed);
+        self.regions.note_change();
+        Ok(())
+    }
+
+    // --- for its caches ---
+
+    pub(super) fn join(&self) -> Arc<Mailbox> {
+        let mailbox = Arc::default();
+        self.state().1.mailboxes.push(Arc::clone(&mailbox));
+        mailbox
     }
 
     pub(super) fn may_compress(&self, key: &[u8]) -> bool {
         self.compresses.load(Relaxed)
             && !self
+                .config
                 .exempt_prefixes
                 .iter()
                 .any(|prefix| key.starts_with(prefix.as_bytes()))
@@ -73,21 +183,66 @@ impl Log {
         self.credit.load(Relaxed) > 0
     }
 
-    /// The position of a new segment, which lies in one piece.
-    pub(super) fn claim(&self, bytes: usize) -> u64 {
-        let (bytes, ring) = (bytes as u64, self.header.ring_bytes());
-        debug_assert!(bytes <= ring);
-        self.credit.fetch_sub(bytes.cast_signed(), Relaxed);
-        let start = |head: u64| {
-            if head % ring + bytes > ring {
-                head.next_multiple_of(ring)
-            } else {
-                head
-            }
-        };
-        let (Ok(head) | Err(head)) = self
-            .head
-            .fetch_update(Relaxed, Relaxed, |head| Some(start(head) + bytes));
-        start(head)
+    pub(super) fn note_writer(&self) {
+        if !self.has_writers.load(Relaxed) {
+            self.has_writers.store(true, Relaxed);
+        }
+    }
+
+    /// What is left for new records. Whoever asks is about to need some.
+    pub(super) fn ask_for_room(&self) -> u64 {
+        if !self.is_wanted.load(Relaxed) {
+            self.change(|space, _| space.is_wanted = true);
+            self.regions.note_change();
+        }
+        self.room_bytes.load(Relaxed)
+    }
+
+    /// Whether new records have less than a region, and somebody has asked for more.
+    pub(super) fn lacks_room(&self) -> bool {
+        self.is_wanted.load(Relaxed)
+            && self.room_bytes.load(Relaxed) < self.regions.grid.region_bytes
+    }
+
+    /// Whether new records are about to find no room.
+    pub fn is_short(&self) -> bool {
+        self.is_short.load(Relaxed)
+    }
+
+    pub(super) fn claim(
+        &self,
+        stream: Stream,
+        bytes_min: usize,
+        bytes_max: usize,
+    ) -> Option<Extent> {
+        let extent = self.change(|space, _| space.claim(stream, bytes_min, bytes_max));
+        self.regions.note_change();
+        extent.inspect(|one| {
+            _ = self
+                .credit
+                .fetch_sub((one.len as u64).cast_signed(), Relaxed);
+        })
+    }
+
+    /// So many bytes of the segment at `position` were too few for a record.
+    pub(super) fn note_slack(&self, position: u64, bytes: usize) {
+        self.state()
+            .0
+            .add_slack(self.regions.region_of(position), bytes as u64);
+    }
+
+    fn change<R>(&self, change: impl FnOnce(&mut Space, &mut Planner) -> R) -> R {
+        let (space, planner) = &mut *self.state();
+        let result = change(space, planner);
+        self.room_bytes
+            .store(space.room_bytes(Stream::New), Relaxed);
+        self.is_short.store(space.is_short(), Relaxed);
+        self.is_wanted.store(space.is_wanted, Relaxed);
+        self.revision.store(space.revision, Relaxed);
+        result
+    }
+
+    fn state(&self) -> MutexGuard<'_, (Space, Planner)> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

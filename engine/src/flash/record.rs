@@ -71,9 +71,19 @@ impl Location {
 
     /// The string in those blocks; `None` unless they have this very record.
     pub fn decode<'b>(&self, blocks: &'b [u8]) -> Option<Cow<'b, [u8]>> {
-        let record = blocks.get(self.is_valid().then(|| self.in_blocks())?)?;
-        let stored = record.strip_prefix(&self.position.to_le_bytes())?;
-        (Self::checksum_of(record) == self.checksum).then(|| self.unpack(stored))?
+        self.unpack(self.stored(blocks.get(self.is_valid().then(|| self.in_blocks())?)?)?)
+    }
+
+    /// The string or its block, if these bytes begin with this very record.
+    pub(super) fn stored<'b>(&self, bytes: &'b [u8]) -> Option<&'b [u8]> {
+        let record = bytes.get(..HEADER_BYTES + self.stored_len)?;
+        record
+            .strip_prefix(&self.position.to_le_bytes())
+            .filter(|_| Self::checksum_of(record) == self.checksum)
+    }
+
+    pub(super) fn record_bytes(&self) -> u64 {
+        (HEADER_BYTES + self.stored_len) as u64
     }
 
     pub(super) fn unpack<'b>(&self, stored: &'b [u8]) -> Option<Cow<'b, [u8]>> {
@@ -90,7 +100,7 @@ impl Location {
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "only the low bits count")]
-    fn in_blocks(&self) -> Range<usize> {
+    pub(super) fn in_blocks(&self) -> Range<usize> {
         let start = self.position as usize % BLOCK_BYTES;
         start..start + HEADER_BYTES + self.stored_len
     }

@@ -24,6 +24,10 @@ pub(crate) struct Stub {
 impl Stub {
     pub(crate) const BYTES: usize = 21;
 
+    pub(crate) fn record_bytes(self) -> u64 {
+        (super::record::HEADER_BYTES + self.stored_len) as u64
+    }
+
     #[inline(always)]
     pub(crate) fn is_tag(first: u8) -> bool {
         first == TAG

@@ -30,6 +30,8 @@ pub struct Share {
     pub bytes_max: usize,
     /// How far writes [with a claim](crate::Supply::has_claim) may exceed that.
     pub reserve_bytes: usize,
+    /// Its minimum and its maximum on flash, in parts of the [whole](Self::WHOLE) file.
+    pub flash_parts: [u64; 2],
     /// `None`: that of the cache. Never `Auto`.
     pub eviction: Option<Eviction>,
 }
@@ -37,6 +39,8 @@ pub struct Share {
 impl Share {
     /// The name of the share that has all other keys.
     pub const DEFAULT_NAME: &str = "default";
+    /// A hundred percent, in the unit of a rule.
+    pub const WHOLE: u64 = 10_000;
 
     /// One without keys and limits.
     pub fn named(name: &str) -> Self {
@@ -47,6 +51,7 @@ impl Share {
             bytes_min: 0,
             bytes_max: usize::MAX,
             reserve_bytes: 0,
+            flash_parts: [0, Self::WHOLE],
             eviction: None,
         }
     }

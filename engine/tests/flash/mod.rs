@@ -1,6 +1,7 @@
 //! Strings on flash.
 
 mod model;
+mod reclaiming;
 mod records;
 
 use fulmar_engine::limits::PAGE_BYTES;
@@ -90,15 +91,18 @@ fn short_protected_and_expiring_values_stay_away() {
     for (eviction, len, expiry) in cases {
         let mut rig = Rig::new(4 << 20, 32 << 20, eviction);
         fill(&mut rig, 0..12_000, |_| len, expiry);
-        assert_eq!((rig.cache.len() < 9_000, rig.log.head()), (true, 0));
+        assert_eq!(
+            (rig.cache.len() < 9_000, rig.cache.flash_stats().demoted),
+            (true, 0)
+        );
     }
 }
 
 #[test]
-fn stubs_end_with_their_records_and_take_half_of_the_memory_at_most() {
+fn stubs_fill_most_of_the_file_and_take_half_of_the_memory_at_most() {
     let mut rig = Rig::new(4 << 20, 4 << 20, Eviction::Lru);
     fill(&mut rig, 0..20_000, |_| 1_000, LATER);
-    assert!((3_900..4_200).contains(&rig.cache.flash_stats().items));
+    assert!((3_200..3_900).contains(&rig.cache.flash_stats().items));
     let mut rig = Rig::new(4 << 20, 64 << 20, Eviction::Lru);
     fill(&mut rig, 0..80_000, |_| 600, LATER);
     let percent = 100 * 80 * rig.cache.flash_stats().items

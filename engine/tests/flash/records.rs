@@ -7,7 +7,7 @@ use fulmar_engine::flash::{Header, Location};
 
 pub(crate) fn decode(input: &[u8]) {
     if let Ok(header) = Header::decode(input) {
-        assert!(header.offset_of(u64::MAX) < header.file_bytes);
+        assert_eq!(Header::decode(&header.encode()), Ok(header));
     }
     let &[low, high, kind, ref stored @ ..] = input else {
         return;

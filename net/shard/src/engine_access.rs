@@ -1,5 +1,6 @@
 //! What other crates may do with a shard's engine. None of it writes a key, since that must emit a change.
 
+use fulmar_engine::flash::Unwritten;
 use fulmar_engine::{Cache, Chain, Eviction, Lease, Populate, Rooms, ShareId, StoreError, Time};
 
 use crate::Shard;
@@ -54,7 +55,7 @@ impl Shard {
     }
 
     /// See [`Cache::flush_flash`].
-    pub fn flush_flash(&mut self) -> bool {
+    pub fn flush_flash(&mut self) -> Unwritten {
         self.cache.flush_flash()
     }
 

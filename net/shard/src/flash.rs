@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use fulmar_engine::flash::{Availability, Fetch, Log, Queue};
-use fulmar_engine::{Cache, Key, Time};
+use fulmar_engine::flash::{Availability, BLOCK_BYTES, Fetch, Log, Queue};
+use fulmar_engine::{Cache, Key, Lag, Reclaim, Time};
 use fulmar_protocol::CommandError;
 
 use crate::change::Consumer;
 use crate::{
-    Account, Budget, Cause, Change, Charge, Effect, Held, KeyEvent, Keyspace, Now, Purpose, Shard,
+    Account, Budget, Cause, Change, Charge, Effect, Held, KeyEvent, Keyspace, Purpose, Shard,
     ShardIndex, Shortage,
 };
 
@@ -20,7 +20,7 @@ const COMMAND_DIVISOR: usize = 4;
 const RESERVED_BYTES_MIN: usize = 64 << 10;
 /// What a fetch takes beside its string.
 const FETCH_BYTES: usize = 256;
-/// The most protected strings that a tick brings back, and the most recalled ones.
+/// The most protected strings that a tick brings back.
 const RESCUED_MAX: usize = 256;
 
 /// What the shards of a node share of its flash tier.
@@ -187,11 +187,22 @@ impl Flash {
     }
 
     fn begin(&self, cache: &mut Cache, key: &Key<'_>) -> Option<Arc<Fetch>> {
-        cache.begin_fetch(key, |len| {
-            let mut charge = Charge::new(Account::Flash, &self.budget);
-            charge.set(len + FETCH_BYTES);
-            charge
-        })
+        cache.begin_fetch(key, |len| self.charge(Account::Flash, len))
+    }
+
+    fn charge(&self, account: Account, len: usize) -> Charge {
+        let mut charge = Charge::new(account, &self.budget);
+        charge.set(len + FETCH_BYTES);
+        charge
+    }
+
+    /// Takes a step of a shard's part in emptying regions. To be called between commands.
+    pub fn reclaim(&self, shard: &mut Shard) -> Reclaim {
+        let reader = Reader::Background(shard.index());
+        shard.cache.reclaim_flash(
+            |len| self.charge(Account::FlashFile, len),
+            |fetch| self.reads.push((fetch, reader)),
+        )
     }
 
     fn has_room_ahead(&self) -> bool {
@@ -236,22 +247,17 @@ impl Shard {
         self.consumers.refresh();
     }
 
-    /// Whether a full sync must wait for the disk, or its strings would be evicted. To be called between commands.
+    /// See [`Cache::flash_lag`]. To be called between commands.
     #[inline]
-    pub fn sync_awaits_flash(&mut self, now: Now) -> bool {
-        self.cache.trim_segments();
-        self.cache.is_flash_behind() && self.is_syncing(now)
+    pub fn flash_lag(&mut self, key: Option<&Key<'_>>, bytes: usize) -> Lag {
+        self.cache.trim_flash();
+        self.cache.flash_lag(key, bytes)
     }
 
-    /// Brings strings back that clients read from the memory of their primary. Otherwise a replica would lose them with the next lap of its file.
-    pub(crate) fn fetch_recalled(&mut self, now: Time) {
-        let Some(flash) = &self.consumers.flash else {
-            return;
-        };
-        for (database, name) in self.cache.promote_recalled(RESCUED_MAX, now) {
-            let key = self.cache.key(&name).in_database(database);
-            flash.fetch_in_background((self.index(), &key), true, &mut self.cache, now);
-        }
+    /// Whether a batch of items from another node or a snapshot should wait for the disk. To be called between commands.
+    #[inline]
+    pub fn batch_awaits_flash(&mut self) -> bool {
+        self.flash_lag(None, BLOCK_BYTES) > Lag::None
     }
 
     /// Brings strings back that may no longer be evicted, since a policy or a rule has changed.
@@ -261,8 +267,10 @@ impl Shard {
         };
         for (database, name) in self.cache.protected_stubs(RESCUED_MAX) {
             let key = self.cache.key(&name).in_database(database);
-            self.cache.release_value(&key);
-            self.cache.promote(&key);
+            if self.cache.flash_lag(Some(&key), 0) == Lag::None {
+                self.cache.release_value(&key);
+                self.cache.promote(&key);
+            }
             flash.fetch_in_background((self.index(), &key), true, &mut self.cache, now);
         }
     }

@@ -242,7 +242,6 @@ impl Shard {
         ShardStats {
             engine: self.cache.stats(),
             flash: self.cache.flash_stats(),
-            protected_on_flash: self.cache.protected_stubs_count(),
             eviction: self.cache.eviction(),
             shares: self
                 .cache
@@ -371,7 +370,6 @@ impl Shard {
         self.drop_idle_transfers(now.time);
         self.cache.tick(now.time);
         self.rescue_protected(now.time);
-        self.fetch_recalled(now.time);
         self.reservations.tick();
         self.replica
             .iter_mut()
@@ -386,13 +384,12 @@ impl Shard {
         self.keep_hot_keys_plain();
     }
 
-    /// Counts a read of a key, for the detection of hot keys and for the eviction in its copies. These keep in memory what is read from memory here.
+    /// Counts a read of a key, for the detection of hot keys and for the eviction in its copies.
     #[inline]
     pub(crate) fn note_read(&mut self, key: &Key<'_>) {
         self.hot_keys.note(Use::Read, key);
         if let Some(replica) = &mut self.replica
             && !self.cache.is_untouched()
-            && !self.cache.has_stub(key)
         {
             replica.note_read(key);
         }

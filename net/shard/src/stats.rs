@@ -41,8 +41,6 @@ pub struct ShardStats {
     pub replication: ReplicationStats,
     /// Its strings on flash.
     pub flash: FlashStats,
-    /// Those of them that may no longer be evicted.
-    pub protected_on_flash: usize,
     /// Its hot keys, in no order.
     pub hot_keys: Vec<HotKey>,
     /// The outcomes of memcached's commands.
@@ -60,7 +58,6 @@ impl ShardStats {
         add_engine(&mut self.engine, &other.engine);
         self.eviction = other.eviction;
         self.flash.add(&other.flash);
-        self.protected_on_flash += other.protected_on_flash;
         for (name, more) in &other.shares {
             self.shares.entry(name.clone()).or_default().add(more);
         }

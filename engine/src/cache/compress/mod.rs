@@ -278,7 +278,7 @@ impl Cache {
                 .decoders
                 .count(envelope, stored_bytes, sign);
         } else if let Some((stub, tier)) = item.stub().zip(self.flash.as_mut()) {
-            tier.count(stub, sign);
+            tier.count(stub, self.slab.bin_of(handle).share, sign);
         }
     }
 

@@ -2,12 +2,12 @@
 
 use crate::cache::write::Resolved;
 use crate::cache::{Cache, counter};
-use crate::flash::{Location, Stub};
+use crate::flash::{Location, Pin, Stub, Tier};
 use crate::item::{Layout, Meta, key_of};
 use crate::limits::{FLASH_KEY_BYTES_MAX, FLASH_VALUE_BYTES};
 use crate::probe::{self, Evicted};
 use crate::slab::{Bin, ClassId, Handle};
-use crate::{Attributes, Expiry, Key, Time};
+use crate::{Attributes, Expiry, ItemValue, Key, Time};
 
 /// A string that expires sooner is not worth a write.
 const LIFE_MS_MIN: u64 = 60_000;
@@ -39,7 +39,7 @@ impl Cache {
         };
         let mut store = || {
             self.check_lengths(key, location.len).ok()?;
-            let stub = self.flash.as_mut()?.stub_of(location)?;
+            let (stub, _pins) = self.flash.as_mut()?.stub_of(location)?;
             let (layout, class) = Self::stub_layout(key, self.extensions(deadline, &attributes))?;
             let handle = self.allocate(self.bin_for(key, class)).ok()?;
             self.write_stub((key, handle), &layout, stub, &attributes);
@@ -50,7 +50,7 @@ impl Cache {
             probe::report_eviction(|| Evicted {
                 key: key.bytes().to_vec(),
                 has_deadline: deadline.is_some(),
-                loss: probe::Loss::Stub,
+                loss: probe::Loss::Record,
             });
         }
         is_stored
@@ -61,9 +61,9 @@ impl Cache {
     pub(in crate::cache) fn demote_victim(&mut self, handle: Handle) -> bool {
         let item = self.item(handle);
         item.value().len() >= *FLASH_VALUE_BYTES.start()
-            // Otherwise its stub would save next to nothing.
-            && item.stored().len() >= 4 * Stub::BYTES
-            && item.deadline().is_none_or(|at| at.0.saturating_sub(self.latest.0) >= LIFE_MS_MIN)
+            && item
+                .deadline()
+                .is_none_or(|at| at.0.saturating_sub(self.latest.0) >= LIFE_MS_MIN)
             && self.demote(handle).is_some()
     }
 
@@ -84,7 +84,7 @@ impl Cache {
 
         let (layout, class) = Self::stub_layout(key, meta.0 & (Meta::TTL | Meta::ATTRIBUTES))?;
         let (bin, bytes) = (self.bin_for(key, class), self.bytes_of(&item));
-        let Some((new, stub)) = self.write_record((key, old), bin) else {
+        let Some((new, stub, _pins)) = self.write_record((key, old), bin) else {
             self.flash.as_mut()?.stats.skipped += 1;
             return None;
         };
@@ -97,20 +97,41 @@ impl Cache {
         Some(())
     }
 
-    /// Returns a chunk of `bin`, and what belongs into it.
-    fn write_record(&mut self, (key, old): (&Key<'_>, Handle), bin: Bin) -> Option<(Handle, Stub)> {
-        self.flash.as_ref().filter(|tier| {
-            tier.writer
-                .has_room(self.item(old).stored().len(), &tier.log)
-        })?;
-        let (new, mut tier) = (self.allocate_stub(bin)?, self.flash.take()?);
-        let stub = tier.write(key.bytes(), &self.item(old).value());
-        self.flash = Some(tier);
+    /// Returns a chunk of `bin`, what belongs into it, and the pins of a twin.
+    fn write_record(
+        &mut self,
+        (key, old): (&Key<'_>, Handle),
+        bin: Bin,
+    ) -> Option<(Handle, Stub, Vec<Pin>)> {
+        if let Some((stub, pins)) =
+            self.with_value(old, |tier, value| tier.take_twin(key.hash(), value))
+        {
+            let new = self.allocate_stub(bin)?;
+            self.tier().stats.reused += 1;
+            return Some((new, stub, pins));
+        }
+        self.flash
+            .as_ref()
+            .filter(|tier| tier.writer.has_room(self.item(old).stored().len()))?;
+        let new = self.allocate_stub(bin)?;
+        let stub = self.with_value(old, |tier, value| tier.write(key.bytes(), value));
         if stub.is_none() {
             self.slab.set_meta(new, self.slab.meta(old));
             self.slab.free(new);
         }
-        Some((new, stub?))
+        Some((new, stub?, Vec::new()))
+    }
+
+    /// Lends the tier together with a string in memory.
+    fn with_value<R>(
+        &mut self,
+        handle: Handle,
+        work: impl FnOnce(&mut Tier, &ItemValue<'_>) -> Option<R>,
+    ) -> Option<R> {
+        let mut tier = self.flash.take()?;
+        let result = work(&mut tier, &self.item(handle).value());
+        self.flash = Some(tier);
+        result
     }
 
     /// This moves nothing, and evicts only a stub.

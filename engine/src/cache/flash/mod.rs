@@ -3,17 +3,30 @@
 //! Neither way is a write: an item keeps its deadline and its attributes. It loses its stamp.
 //!
 //! The bytes of a stub's string may be asked for only while they are [ready](crate::flash::Availability). Any allocation may make
-//! a stub, but its string stays ready until [`Cache::trim_flash`] or [`Cache::tick`]. So these are called only between commands.
+//! a stub, but its string stays ready until [`Cache::trim_flash`], [`Cache::reclaim_flash`] or [`Cache::tick`]. So these are called only between commands.
 
+mod compact;
 mod demote;
+mod evict;
 mod promote;
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use crate::cache::Cache;
-use crate::flash::{FlashStats, Log, Tier};
-use crate::order::ListId;
-use crate::slab::{Bin, ClassId};
+use crate::flash::{Fetch, FlashStats, Log, Tier, Unwritten};
+use crate::{Key, Lag};
+
+/// What is left of a cache's part in emptying regions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reclaim {
+    /// Nothing.
+    Done,
+    /// It waits for the disk.
+    Waits,
+    /// It can go on at once.
+    More,
+}
 
 impl Cache {
     /// From now on victims go to this log.
@@ -51,11 +64,19 @@ impl Cache {
             .for_each(|tier| tier.writer.drop_written());
     }
 
-    /// Whether many more victims would find no room on their way to a disk that works.
-    pub fn is_flash_behind(&self) -> bool {
+    /// How far the disk is behind, for a write of so many bytes to a key, or to any.
+    #[inline]
+    pub fn flash_lag(&self, key: Option<&Key<'_>>, bytes: usize) -> Lag {
         self.flash
             .as_ref()
-            .is_some_and(|tier| tier.writer.is_behind())
+            .filter(|_| self.lacks_room(key, bytes))
+            .map_or(Lag::None, |tier| tier.writer.lag(bytes))
+    }
+
+    /// Whether pages that can be emptied later should wait for the disk.
+    #[inline]
+    pub fn awaits_flash(&self) -> bool {
+        self.flash_lag(None, 0) == Lag::Much
     }
 
     /// The items so far that were evicted or demoted. It grows while memory is short.
@@ -64,38 +85,49 @@ impl Cache {
         self.stats.evicted + self.flash_stats().demoted
     }
 
-    /// Has all records so far written; true once that is over.
-    pub fn flush_flash(&mut self) -> bool {
-        self.flash.as_mut().is_none_or(|tier| {
-            tier.writer.seal_open(&tier.log);
-            tier.writer.is_written()
+    /// Has all records so far written.
+    pub fn flush_flash(&mut self) -> Unwritten {
+        self.flash.as_mut().map_or_else(Unwritten::default, |tier| {
+            tier.writer.seal_open(|_| true);
+            tier.writer.unwritten()
         })
     }
 
-    /// Evicts stubs whose records were overwritten; true if there may be more. One that was used since is found later.
-    pub(super) fn evict_overwritten(&mut self, mut count_max: usize) -> bool {
-        let Some(log) = self.flash.as_ref().map(|tier| Arc::clone(&tier.log)) else {
-            return false;
-        };
-        for list in self.stub_lists() {
-            while let Some(tail) = self.lists.tail(list).filter(|&tail| {
-                count_max > 0
-                    && self
-                        .item(tail)
-                        .stub()
-                        .is_some_and(|stub| !log.has(stub.position))
-                    && !self.item(tail).is_ready()
-            }) {
-                self.discard(tail);
-                count_max -= 1;
-            }
+    /// Takes a step of what its log has [planned](Log::plan). The caller must do and end the reads that `read` gets; what `charge`
+    /// makes of their lengths lasts as long as their memory.
+    ///
+    /// # Panics
+    /// Without flash.
+    pub fn reclaim_flash<C: Debug + Send + Sync + 'static>(
+        &mut self,
+        charge: impl Fn(usize) -> C,
+        read: impl FnMut(Arc<Fetch>),
+    ) -> Reclaim {
+        self.trim_flash();
+        let bytes = self.tier().bytes();
+        let progress = self
+            .evict_unwritten()
+            .max(self.evict_for_quota())
+            .max(self.compact_flash(charge, read));
+        self.fit_tier(bytes);
+        progress
+    }
+
+    pub(super) fn tick_flash(&mut self) {
+        if let Some(tier) = &mut self.flash {
+            tier.tick();
+            self.report_oldest_stubs();
         }
-        count_max == 0
     }
 
-    fn stub_lists(&self) -> impl Iterator<Item = ListId> + use<> {
-        self.lists.shares().flat_map(|share| {
-            ClassId::of_stubs().flat_map(move |class| ListId::of_bin(Bin::new(share, class)))
-        })
+    /// Counts the tier's memory, if it is no longer `bytes_before`.
+    fn fit_tier(&mut self, bytes_before: usize) {
+        if self.tier().bytes() != bytes_before {
+            self.count_pages();
+        }
+    }
+
+    fn tier(&mut self) -> &mut Tier {
+        self.flash.as_mut().expect("it has flash")
     }
 }

@@ -1,7 +1,6 @@
 //! Fetching the strings of stubs, and taking them back into memory.
 //!
-//! A string that comes back will be written again. So it does only if it is read twice within about the time for which it would
-//! stay, or shortly before its record is overwritten.
+//! A string that comes back displaces another. So it does only if it is read twice within about the time for which it would stay.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -10,13 +9,11 @@ use crate::cache::Cache;
 use crate::flash::{Availability, Fetch, Stub};
 use crate::item::Meta;
 use crate::order::{ListId, ListKind};
-use crate::slab::Handle;
+use crate::slab::{Bin, ClassId, Handle};
 use crate::{Attributes, Database, Key, StoreError, Time};
 
 /// An era ends when this fraction of the cache's memory has been read from flash.
 const ERA_DIVISOR: u64 = 4;
-/// More keys are not recalled.
-const RECALLED_MAX: usize = 4_096;
 
 impl Cache {
     /// Whether a key's item is a stub.
@@ -65,13 +62,16 @@ impl Cache {
         };
         tier.fetches.note_used(stub.position);
         tier.stats.hits += 1;
+        if self.is_untouched {
+            return;
+        }
         tier.read_bytes += stub.len as u64;
         let eras_count =
             tier.read_bytes / (self.config.memory_bytes_max as u64 / ERA_DIVISOR).max(1);
         let [era, last_era] = [1, 0].map(|more| 1 + ((eras_count + more) % 255) as u8);
-        let is_wanted = [era, last_era].contains(&stub.read_era) || tier.log.is_old(stub.position);
+        let is_wanted = [era, last_era].contains(&stub.read_era);
         // Otherwise another string would be lost for it.
-        if is_wanted && tier.writer.is_relaxed(&tier.log) {
+        if is_wanted && tier.writer.is_relaxed() {
             return self.promote(key);
         } else if is_wanted {
             tier.fetches.note_popular(stub.position);
@@ -121,61 +121,19 @@ impl Cache {
             self.item(handle).value().to_vec(),
             (self.stats.sets, self.stats.replaced),
         );
+        let stub = self.item(handle).stub().expect("it is on flash");
         self.pin_item(handle);
         let stored = self.store_with(key, Some(handle), &value, deadline, attributes);
         self.unpin_item(handle);
         (self.stats.sets, self.stats.replaced) = counts;
         stored.inspect(|()| {
             self.count_written(value.len());
-            self.flash
-                .iter_mut()
-                .for_each(|tier| tier.stats.promoted += 1);
+            let tier = self.tier();
+            let bytes = tier.bytes();
+            tier.stats.promoted += 1;
+            tier.add_twin(key.hash(), stub, &value);
+            self.fit_tier(bytes);
         })
-    }
-
-    /// Notes that a key's string should come back, if it is on flash.
-    pub fn recall(&mut self, key: &Key<'_>) {
-        if self.has_stub(key)
-            && let Some(tier) = self
-                .flash
-                .as_mut()
-                .filter(|tier| tier.recalled.len() < RECALLED_MAX)
-        {
-            tier.recalled
-                .push_back((key.database(), key.bytes().to_vec()));
-        }
-    }
-
-    /// Promotes the first recalled strings as far as they are fetched, and returns the keys of the next. It waits while the disk is busy.
-    pub fn promote_recalled(&mut self, count_max: usize, now: Time) -> Vec<(Database, Vec<u8>)> {
-        while let Some(tier) = self
-            .flash
-            .as_ref()
-            .filter(|tier| tier.writer.is_relaxed(&tier.log))
-            && let Some((database, name)) = tier.recalled.front().cloned()
-        {
-            let key = self.key(&name).in_database(database);
-            if self
-                .want_value(&key, now)
-                .is_some_and(|(availability, _)| availability != Availability::Ready)
-            {
-                break;
-            }
-            self.release_value(&key);
-            self.promote(&key);
-            self.flash
-                .as_mut()
-                .and_then(|tier| tier.recalled.pop_front());
-        }
-        let writable = self
-            .flash
-            .iter()
-            .filter(|tier| tier.writer.is_relaxed(&tier.log));
-        writable
-            .flat_map(|tier| &tier.recalled)
-            .take(count_max)
-            .cloned()
-            .collect()
     }
 
     /// The keys of some stubs that a new policy protects, as far as memory has room for their strings.
@@ -208,17 +166,14 @@ impl Cache {
             .collect()
     }
 
-    /// The number of all of them. The caller must keep their records from being overwritten.
-    pub fn protected_stubs_count(&self) -> usize {
-        self.protected_lists()
-            .map(|list| self.lists.count(list))
-            .sum()
-    }
-
     fn protected_lists(&self) -> impl Iterator<Item = ListId> {
-        self.stub_lists().filter(|list| {
-            list.kind() == ListKind::Main
-                && !self.policies[list.bin().share.index()].may_lose(false)
+        let shares = self
+            .lists
+            .shares()
+            .filter(|share| !self.policies[share.index()].may_lose(false));
+        shares.flat_map(|share| {
+            ClassId::of_stubs()
+                .map(move |class| ListId::new(Bin::new(share, class), ListKind::Main))
         })
     }
 

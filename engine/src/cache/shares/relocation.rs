@@ -150,6 +150,10 @@ impl Cache {
             self.lists.remove(&mut self.slab, list, old);
         }
         self.copy_chunk(old, new);
+        if from.has_stubs() {
+            self.count_encoded(new, 1);
+            self.count_encoded(old, -1);
+        }
         self.slab.free(old);
         if old == stray.item {
             let list = self.choose_list(new);

@@ -21,13 +21,13 @@ impl MemoryLimit {
             Some(_) => replication_limits(config).log_bytes_max as u64,
             None => 0,
         };
-        // Neither does the size of the flash tier's write buffers.
-        let segments_bytes = match &config.flash {
-            Some(_) => flash::segments_bytes_max(shard_bytes(config)) as u64,
+        // Neither does the size of the flash tier's buffers and tables.
+        let flash_bytes = match &config.flash {
+            Some(_) => flash::side_bytes_max(shard_bytes(config)) as u64,
             None => 0,
         };
         Self {
-            least: bytes.min(shards * (SHARD_BYTES_MIN + log_bytes + segments_bytes)),
+            least: bytes.min(shards * (SHARD_BYTES_MIN + log_bytes + flash_bytes)),
             most: bytes.max(
                 machine
                     .memory_bytes()

@@ -13,7 +13,7 @@ const NAME_BYTES_MAX: usize = 64;
 const PREFIX_BYTES_MAX: usize = 256;
 const PREFIXES_MAX: usize = 16;
 /// Hundredths of a percent.
-const WHOLE: u64 = 10_000;
+const WHOLE: u64 = Share::WHOLE;
 
 /// The arguments of SHARE SET.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -175,6 +175,13 @@ impl Size {
         let (whole, hundredths) = percent.split_once('.').unwrap_or((percent, ""));
         let part = format!("{whole}{hundredths:0<2}").parse().ok()?;
         (!whole.is_empty() && hundredths.len() <= 2 && part <= WHOLE).then_some(Self::Part(part))
+    }
+
+    pub(crate) fn part(self) -> Option<u64> {
+        match self {
+            Self::Bytes(_) => None,
+            Self::Part(part) => Some(part),
+        }
     }
 
     /// At most the limit.

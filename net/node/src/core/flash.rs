@@ -1,10 +1,14 @@
 //! A core's I/O for the flash tier.
 
+use fulmar_engine::Reclaim;
+use fulmar_engine::flash::FlashStats;
+
 use super::Core;
+use crate::dispatch::waits::Wake;
 use crate::flash::Waiting;
-use crate::host::Backend;
-use crate::shards::token::Tokens;
-use fulmar_shard::ShardStats;
+use crate::host::{Backend, ConnectionId, DiskIo};
+
+const RECLAIM_US: u64 = 500;
 
 impl<B: Backend> Core<'_, B> {
     #[inline(never)]
@@ -18,23 +22,63 @@ impl<B: Backend> Core<'_, B> {
             .iter_mut()
             .for_each(|disk| disk.complete(number, &io, result, now));
         self.wake_readers();
+        if let DiskIo::Write(_) = io {
+            self.wake(Wake::Disk);
+        }
     }
 
     /// To be called at the end of a turn.
     #[inline(never)]
     pub(super) fn drive_flash(&mut self) {
-        self.dispatcher
-            .disk
-            .iter_mut()
-            .for_each(|disk| disk.submit(&mut self.network));
-        self.wake_readers();
-        let (own, mut tokens) = (
-            self.dispatcher.own_shard(),
-            Tokens::of_guest(&self.process.shards),
-        );
-        if tokens.try_take(own) {
-            tokens.shard(own).trim_flash();
+        let progress = self.reclaim_flash();
+        if let Some(disk) = &mut self.dispatcher.disk {
+            disk.is_reclaiming = progress == Reclaim::More;
+            disk.submit(&mut self.network);
         }
+        if progress == Reclaim::Waits {
+            self.dispatcher.wait(Wake::Disk, ConnectionId::NOBODY);
+        }
+        self.wake_readers();
+    }
+
+    /// Empties regions: for a step, or for a time slice if writes are about to wait.
+    fn reclaim_flash(&mut self) -> Reclaim {
+        let (process, own, mut tokens) = (
+            self.process,
+            self.dispatcher.own_shard(),
+            self.dispatcher.tokens(),
+        );
+        let Some(file) = process
+            .flash
+            .as_ref()
+            .filter(|_| self.dispatcher.take_for_chore(own, &mut tokens))
+        else {
+            return Reclaim::More;
+        };
+        let (shard, log) = (tokens.shard(own), &file.tier.log);
+        // After the last snapshot its records must stay where they are.
+        let may_reclaim = !process.snapshots.is_loading() && !process.is_stopping();
+        let (mut has_planned, mut until_us) = (false, None);
+        let progress = loop {
+            has_planned |= log.plan(shard.cache().shares(), may_reclaim);
+            let progress = file.tier.reclaim(shard);
+            if progress < Reclaim::More || !log.is_short() {
+                break progress;
+            }
+            let now_us = process.host.clock_us();
+            if now_us >= *until_us.get_or_insert(now_us + RECLAIM_US) {
+                break progress;
+            }
+        };
+        file.sync_if_due(&process.host, self.dispatcher.now().time);
+        if let Some(disk) = self.dispatcher.disk.as_mut().filter(|_| has_planned) {
+            disk.woken.extend(
+                (0..process.cores.len())
+                    .filter(|&core| core != self.index)
+                    .map(Waiting::Background),
+            );
+        }
+        progress
     }
 
     pub(super) fn tick_flash(&mut self) {
@@ -44,12 +88,12 @@ impl<B: Backend> Core<'_, B> {
         };
         disk.tick(now);
         if self.index == 0 {
-            let mut shards = ShardStats::default();
+            let mut stats = FlashStats::default();
             self.process
                 .cores
                 .iter()
-                .for_each(|core| shards.add(&core.shard_stats()));
-            disk.file.tick(self.process.learner.is_on(), &shards, now);
+                .for_each(|core| stats.add(&core.shard_stats().flash));
+            disk.file.tick(self.process.learner.is_on(), &stats, now);
         }
     }
 

@@ -14,6 +14,9 @@ impl<B: Backend> Core<'_, B> {
             return;
         }
         self.dispatcher.memory.end_turn();
+        if self.dispatcher.memory.is_waiting {
+            self.dispatcher.wait(Wake::Disk, ConnectionId::NOBODY);
+        }
         if std::mem::take(&mut self.dispatcher.memory.must_shed) {
             self.shed();
         }

@@ -265,7 +265,12 @@ impl<'n, B: Backend> Core<'n, B> {
                     let has_chores = self.dispatcher.can_execute(&self.backlog)
                         || self.expiry_pacer.budget(self.dispatcher.now().time.0) > 0
                         || self.snapshots.pace == Pace::Now
-                        || self.dispatcher.compression.is_due;
+                        || self.dispatcher.compression.is_due
+                        || self
+                            .dispatcher
+                            .disk
+                            .as_ref()
+                            .is_some_and(|disk| disk.is_reclaiming);
                     has_chores && !self.dispatcher.is_lent() || self.dispatcher.has_work()
                 }
             };

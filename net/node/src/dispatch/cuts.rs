@@ -70,14 +70,12 @@ impl Dispatcher<'_> {
     /// Applies what is queued for this core's shard, for one time slice. True if there is more.
     pub(super) fn apply_cuts(&self, shard: &mut Shard) -> bool {
         let (cuts, mut until_us) = (&self.process.incoming_cuts, None);
-        if shard.sync_awaits_flash(self.now()) {
+        if shard.batch_awaits_flash() {
             return cuts.has_queued(self.own);
         }
         while cuts.apply_next(shard, self.now()) && cuts.has_queued(self.own) {
             let now_us = self.host().clock_us();
-            if now_us >= *until_us.get_or_insert(now_us + SLICE_US)
-                || shard.sync_awaits_flash(self.now())
-            {
+            if now_us >= *until_us.get_or_insert(now_us + SLICE_US) || shard.batch_awaits_flash() {
                 return true;
             }
         }

@@ -70,7 +70,7 @@ impl<'n> Dispatcher<'n> {
         tokens: &mut Tokens<'n>,
     ) -> Attempt {
         if !spec.has_one_key {
-            return self.await_strings(&[(spec, args)], key.database(), tokens);
+            return self.await_strings(&[(spec, args)], (key.database(), false), tokens);
         }
         tokens.shard(shard).trim_flash();
         let only = [(shard, *key)];
@@ -86,7 +86,7 @@ impl<'n> Dispatcher<'n> {
     pub(super) fn await_strings(
         &mut self,
         commands: &[Command<'_>],
-        database: Database,
+        (database, is_untouched): (Database, bool),
         tokens: &mut Tokens<'n>,
     ) -> Attempt {
         tokens.for_each(Shard::trim_flash);
@@ -121,7 +121,10 @@ impl<'n> Dispatcher<'n> {
             self.fetch(&stubs, tokens)?;
         }
         Flash::release(&of_scripts, tokens);
-        Flash::use_all(&stubs, tokens);
+        match is_untouched {
+            true => Flash::release(&stubs, tokens),
+            false => Flash::use_all(&stubs, tokens),
+        }
         Ok(())
     }
 

@@ -23,7 +23,7 @@ pub(crate) enum Event {
     Key,
     /// Its call in the queues too, but after long commands: they have its keys, have come first, or fill its core.
     Lock,
-    /// Its strings on flash, until they have come or count as lost.
+    /// Its strings on flash, until they have come or count as lost. Or [room](super::room) for its write.
     Disk,
     /// Nothing: it takes long, so it must be attempted where it can be suspended.
     Fiber,

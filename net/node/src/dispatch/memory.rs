@@ -33,6 +33,8 @@ pub(crate) struct Memory<'n> {
     pub(crate) reserved: Charge,
     /// The items may have to make room.
     is_short: bool,
+    /// They do that later, since it would cost some of them now.
+    pub(crate) is_waiting: bool,
     /// A write fails unless its shard can get memory from the others, so their tokens must not be held.
     pub(crate) is_full: bool,
     /// Clients may have to be disconnected.
@@ -50,6 +52,7 @@ impl<'n> Memory<'n> {
             charge: Charge::new(Account::Connections, &process.budget),
             reserved: Charge::new(Account::Connections, &process.budget),
             is_short: false,
+            is_waiting: false,
             is_full: false,
             must_shed: false,
         }
@@ -108,7 +111,7 @@ impl<'n> Memory<'n> {
 
     /// Whether the core must not sleep.
     pub(super) fn has_work(&self) -> bool {
-        self.is_short
+        self.is_short && !self.is_waiting
     }
 
     /// Whether [`end_turn`](Self::end_turn) or the core has something to do.
@@ -120,9 +123,12 @@ impl<'n> Memory<'n> {
     pub(crate) fn end_turn(&mut self) {
         self.reserved.set(0);
         let budget = &self.process.budget;
-        self.is_short = self.is_short
-            && budget.make_room(-budget.loan_bytes().cast_signed(), PAGES_PER_TURN, &mut ())
-                == Err(Shortage::Shrinking);
+        let owes = self.is_short && budget.available() < -budget.loan_bytes().cast_signed();
+        self.is_waiting = owes && self.process.flash.is_some() && budget.awaits_flash();
+        self.is_short = self.is_waiting
+            || owes
+                && budget.make_room(-budget.loan_bytes().cast_signed(), PAGES_PER_TURN, &mut ())
+                    == Err(Shortage::Shrinking);
     }
 
     /// To be called before a connection's commands, while no token is held.

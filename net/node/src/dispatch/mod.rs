@@ -31,6 +31,7 @@ mod queueing;
 pub(crate) mod receipts;
 mod replicas;
 pub(crate) mod returned;
+mod room;
 pub(crate) mod script;
 mod shard_work;
 mod stats;
@@ -186,6 +187,7 @@ pub(crate) struct Dispatcher<'n> {
     hot_copy_ms: u16,
     hot_key_rps: u32,
     pub(crate) compression: compression::CompressionPacer,
+    room_waits: room::RoomWaits,
     /// Only this core serves clients, so no other needs its shard.
     is_only_one: bool,
     /// The steps of TLS handshakes that are left in this turn.
@@ -244,6 +246,7 @@ impl<'n> Dispatcher<'n> {
                 Box::new(nodes)
             }),
             compression: compression::CompressionPacer::default(),
+            room_waits: room::RoomWaits::default(),
             disk: process
                 .flash
                 .as_ref()

@@ -6,6 +6,7 @@
 //! | no split command means to write its keys | nothing: that is aborted, or finished here |
 //! | no long command has locked them | the lock |
 //! | no blocked client has yet to come for an element | that client |
+//! | the room for a write costs no item that could stay | the disk, for a bounded time |
 //! | its strings are in memory | the disk |
 //! | its write id is unused | nothing: it is refused |
 
@@ -20,6 +21,7 @@ use super::Dispatcher;
 use super::halt::{Attempt, Event};
 use super::held_shards::serves;
 use super::receipts::DueReceipt;
+use super::room::stores;
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::shards::token::Tokens;
 
@@ -41,6 +43,8 @@ pub(crate) struct Footprint<'a> {
     pub(crate) needs_all_ranges: bool,
     /// It is a blocked command itself.
     pub(crate) is_waiter: bool,
+    /// Its reads count as no use.
+    pub(crate) is_untouched: bool,
     pub(crate) write_id: Option<WriteId>,
 }
 
@@ -97,7 +101,8 @@ impl<'n> Dispatcher<'n> {
                 })?;
             }
             if self.disk.is_some() && !shards.is_empty() {
-                self.await_strings(commands, database, tokens)?;
+                self.await_room(commands, (database, shards), tokens)?;
+                self.await_strings(commands, (database, footprint.is_untouched), tokens)?;
             }
             receipt = write_id
                 .map(|id| DueReceipt::begin(id, commands, (shards, tokens), self))
@@ -150,6 +155,9 @@ impl<'n> Dispatcher<'n> {
             }
         }
         if self.disk.is_some() {
+            if stores(&(spec, args)) {
+                self.await_room_in((spec, args), (index, key), tokens)?;
+            }
             self.await_strings_in((spec, args), (index, key), tokens)?;
         }
         if self.nodes.is_none() && spec.is_write() {

@@ -1,18 +1,20 @@
 //! The flash tier's file, and how well its disk works. docs/internals/flash.md has the whole tier.
 
 mod queue;
+mod sync;
 
 use std::fmt::Display;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
 use fulmar_engine::Time;
-use fulmar_engine::flash::{Header, Log};
+use fulmar_engine::flash::{FlashStats, Header, Log, LogConfig};
 use fulmar_engine::limits::DICTIONARY_BYTES_MAX;
-use fulmar_shard::{Account, Budget, Charge, Flash, ShardStats};
+use fulmar_shard::{Account, Budget, Charge, Flash};
 
 pub(crate) use self::queue::{DiskQueue, Waiting};
+pub(crate) use self::sync::SnapshotSync;
 use crate::config::Config;
 use crate::config::flash::FlashConfig;
 use crate::host::{Descriptor, Host};
@@ -27,6 +29,7 @@ const BURST_MS: u64 = 10_000;
 const PAUSE_MS: u64 = 1_000;
 /// Each kind of trouble is logged once in this time.
 const WARNING_MS: u64 = 60_000;
+const BAD_RECORD: &str = "a record is damaged, and its key is evicted";
 
 /// What has happened on the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,7 +72,7 @@ enum Trouble {
     SlowRead,
     WriteError,
     SlowWrite,
-    ProtectedKeys,
+    NoSync,
 }
 
 /// A file that has no shards yet.
@@ -80,15 +83,17 @@ pub(crate) struct OpenedFlash {
 }
 
 impl OpenedFlash {
-    /// `saved` is the file's id and the log's head in the snapshot that will be loaded.
+    /// `saved` is the file's id and its ring's head in the snapshot that will be loaded.
     pub(crate) fn open(
         all: &Config,
         saved: Option<(u64, u64)>,
         host: &dyn Host,
     ) -> Result<Option<Self>, String> {
         let open = |config: FlashConfig| {
-            let opened =
-                host.open_flash(&config.file(), Header::new(host.random(), config.bytes_max));
+            let opened = host.open_flash(
+                &config.file(),
+                &Header::new(host.random(), config.bytes_max),
+            );
             let (descriptor, header) = opened.map_err(|error| {
                 format!(
                     "cannot use {}: {error}{}",
@@ -97,25 +102,25 @@ impl OpenedFlash {
                 )
             })?;
             tracing::info!(
-                bytes = header.file_bytes,
+                bytes = config.bytes_max,
                 "cold strings that may be evicted go to {}",
                 config.file().display()
-            );
-            // At a random position, no record of an earlier start looks like one of this.
-            let head = saved.filter(|&(id, _)| id == header.id).map_or_else(
-                || (host.random() >> 2).next_multiple_of(header.ring_bytes()),
-                |(_, head)| head,
             );
             let dictionaries_max = usize::try_from(all.memory_bytes_max / DICTIONARIES_DIVISOR)
                 .unwrap_or(usize::MAX)
                 / DICTIONARY_BYTES_MAX;
+            let log_config = LogConfig {
+                file_bytes: config.bytes_max,
+                ring_head: saved
+                    .filter(|&(id, _)| id == header.id)
+                    .map_or(0, |(_, head)| head),
+                random: host.random(),
+                caches_count: all.shards.into(),
+                dictionaries_max: dictionaries_max.max(2),
+                exempt_prefixes: all.compression_exempt.clone(),
+            };
             Ok(Self {
-                log: Log::new(
-                    header,
-                    head,
-                    dictionaries_max.max(2),
-                    all.compression_exempt.clone(),
-                ),
+                log: Log::new(header, log_config),
                 config,
                 descriptor,
             })
@@ -133,6 +138,7 @@ pub(crate) struct FlashFile {
     pub(crate) config: FlashConfig,
     descriptor: Descriptor,
     writing_bytes: AtomicUsize,
+    is_syncing: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -143,7 +149,8 @@ struct State {
     paused_until: Time,
     /// By [`Trouble`].
     quiet_until: [Time; 6],
-    skipped_count: u64,
+    /// At the last tick.
+    stats: FlashStats,
 }
 
 impl FlashFile {
@@ -166,13 +173,14 @@ impl FlashFile {
             credited_at: now,
             paused_until: now,
             quiet_until: [now; 6],
-            skipped_count: 0,
+            stats: FlashStats::default(),
         };
         Self {
             tier: Flash::new(log, budget),
             config,
             descriptor,
             writing_bytes: AtomicUsize::new(0),
+            is_syncing: AtomicBool::new(false),
             state: Mutex::new(state),
         }
     }
@@ -185,21 +193,20 @@ impl FlashFile {
         }
     }
 
-    /// Allows the next writes, unless they could overwrite what must stay.
-    pub(crate) fn tick(&self, compresses: bool, shards: &ShardStats, now: Time) {
-        if let count @ 1.. = shards.protected_on_flash {
-            self.pause_writes(now);
-            self.warn(Trouble::ProtectedKeys, format_args!("{count} keys on flash may no longer be evicted; nothing is written there until memory has taken them back"), now);
+    /// Allows the next writes.
+    pub(crate) fn tick(&self, compresses: bool, stats: &FlashStats, now: Time) {
+        self.tier.log.tick();
+        let before = std::mem::replace(&mut lock(&self.state).stats, *stats);
+        if stats.damaged > before.damaged {
+            lock(&self.state).counts.failed_reads += stats.damaged - before.damaged;
+            self.warn(Trouble::BadRecord, BAD_RECORD, now);
         }
-        let skipped_count = shards.flash.skipped;
         let (log, mut state) = (&self.tier.log, lock(&self.state));
         log.compresses.store(compresses, Relaxed);
         state.dictionaries.set(log.dictionary_bytes());
         let ms = now
             .0
             .saturating_sub(std::mem::replace(&mut state.credited_at, now).0);
-        let has_skipped =
-            std::mem::replace(&mut state.skipped_count, skipped_count) < skipped_count;
         if now < state.paused_until {
             return;
         }
@@ -213,7 +220,7 @@ impl FlashFile {
         let (Ok(left) | Err(left)) = log.credit.fetch_update(Relaxed, Relaxed, |left| {
             Some(left.saturating_add(bytes_in(ms)).min(bytes_in(BURST_MS)))
         });
-        if has_skipped
+        if stats.skipped > before.skipped
             && left > 0
             && self
                 .config
@@ -228,7 +235,12 @@ impl FlashFile {
         }
     }
 
-    fn pause_writes(&self, now: Time) {
+    fn pause_writes(&self, error: &std::io::Error, now: Time) {
+        self.warn(
+            Trouble::WriteError,
+            format_args!("cannot write, so cold values are evicted: {error}"),
+            now,
+        );
         lock(&self.state).paused_until = Time(now.0 + PAUSE_MS);
         self.tier.log.credit.fetch_min(0, Relaxed);
     }

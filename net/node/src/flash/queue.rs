@@ -10,7 +10,7 @@ use fulmar_engine::Time;
 use fulmar_engine::flash::{Aligned, BLOCK_BYTES, Fetch};
 use fulmar_shard::{Account, Budget, Charge, Reader};
 
-use super::{DiskCounts, FlashFile, Trouble};
+use super::{BAD_RECORD, DiskCounts, FlashFile, Trouble};
 use crate::host::{Backend, Clocks, ConnectionId, DiskIo};
 use crate::locks::lock;
 use crate::stats::commands::Durations;
@@ -62,6 +62,8 @@ pub(crate) struct DiskQueue<'n> {
     pub(crate) woken: Vec<Waiting>,
     /// The last connection that began to wait has asked for a read.
     pub(crate) may_read_ahead: bool,
+    /// The core must not sleep, since it is emptying regions.
+    pub(crate) is_reclaiming: bool,
 }
 
 impl<'n> DiskQueue<'n> {
@@ -78,6 +80,7 @@ impl<'n> DiskQueue<'n> {
             counts: DiskCounts::default(),
             woken: Vec::new(),
             may_read_ahead: false,
+            is_reclaiming: false,
         }
     }
 
@@ -132,12 +135,10 @@ impl<'n> DiskQueue<'n> {
             );
         }
         for segment in self.file.tier.log.unwritten.take() {
-            if self.file.tier.log.has(segment.position()) {
-                self.file
-                    .writing_bytes
-                    .fetch_add(segment.blocks().len(), Relaxed);
-                self.start(segment.position(), DiskIo::Write(segment), None, backend);
-            }
+            self.file
+                .writing_bytes
+                .fetch_add(segment.blocks().len(), Relaxed);
+            self.start(segment.position(), DiskIo::Write(segment), None, backend);
         }
     }
 
@@ -178,7 +179,7 @@ impl<'n> DiskQueue<'n> {
             ((Some(read), since), blocks) => {
                 self.reading
                     .set(self.reading.bytes() - io.blocks().len() - BLOCK_BYTES);
-                match self.ticks_count - since > READ_TICKS_MAX {
+                match self.ticks_count - since > READ_TICKS_MAX && !read.fetch.is_raw {
                     true => self.hung_ticks = 0,
                     false => self.end_read(read, blocks, now),
                 }
@@ -186,33 +187,31 @@ impl<'n> DiskQueue<'n> {
             (_, Ok(blocks)) => self.counts.written_bytes += blocks.len() as u64,
             (_, Err(error)) => {
                 self.counts.failed_writes += 1;
-                self.file.pause_writes(now);
-                self.file.warn(
-                    Trouble::WriteError,
-                    format_args!("cannot write, so cold values are evicted: {error}"),
-                    now,
-                );
+                self.file.pause_writes(&error, now);
+                if let DiskIo::Write(segment) = io {
+                    segment.fail();
+                }
             }
         }
     }
 
     fn end_read(&mut self, mut read: Read, blocks: io::Result<&[u8]>, now: Time) {
         let location = &read.fetch.location;
-        match blocks.map(|blocks| location.decode(blocks)) {
+        match blocks.map(|blocks| read.fetch.decode(blocks)) {
             Ok(Some(string)) => {
-                let us = self.clocks.clock_us().saturating_sub(read.asked_us);
-                self.counts.reads.0[Durations::place(us)] += 1;
-                self.counts.read_us += us;
+                if !read.fetch.is_raw {
+                    let us = self.clocks.clock_us().saturating_sub(read.asked_us);
+                    self.counts.reads.0[Durations::place(us)] += 1;
+                    self.counts.read_us += us;
+                }
                 self.counts.read_bytes += location.blocks().1 as u64;
-                return read.end(Some(string.into()), &mut self.woken);
+                return read.end(Some(string), &mut self.woken);
             }
-            Ok(None) if !self.file.tier.log.has(location.position) => {}
-            Ok(None) => self.file.warn(
-                Trouble::BadRecord,
-                "a record is damaged, and its key is evicted; \
-                 this is expected only after a crash or a failed write",
-                now,
-            ),
+            // Its key has been deleted meanwhile, or has another record.
+            Ok(None) if !self.file.tier.log.has(location) => {
+                return read.end(None, &mut self.woken);
+            }
+            Ok(None) => self.file.warn(Trouble::BadRecord, BAD_RECORD, now),
             Err(error) => self.file.warn(
                 Trouble::ReadError,
                 format_args!("cannot read, so keys are evicted: {error}"),
@@ -234,7 +233,7 @@ impl<'n> DiskQueue<'n> {
             .filter_map(|(read, since)| Some((read.as_mut()?, *since)))
         {
             let overdue_ticks = (ticks_count - since).saturating_sub(READ_TICKS_MAX);
-            if overdue_ticks == 1 {
+            if overdue_ticks == 1 && !read.fetch.is_raw {
                 read.fail(&mut self.counts, &mut self.woken);
             }
             self.hung_ticks = self.hung_ticks.max(overdue_ticks);
@@ -254,7 +253,7 @@ impl<'n> DiskQueue<'n> {
 
     fn fail_queued(&mut self, is_meant: impl Fn(&Since<Read>) -> bool) {
         self.queued.retain_mut(|queued| {
-            is_meant(queued)
+            (is_meant(queued) && !queued.0.fetch.is_raw)
                 .then(|| queued.0.fail(&mut self.counts, &mut self.woken))
                 .is_none()
         });

@@ -8,13 +8,19 @@ use fulmar_engine::flash::{Aligned, Header, Segment};
 
 use super::Descriptor;
 
-/// Opens that file.
+/// Opens and syncs that file.
 pub trait FlashFiles {
-    /// Opens it for as long as the host exists. Unless it has a valid header and the length of `new`, it is made anew with that one.
+    /// Opens it for as long as the host exists. It gets at least the length of `new`, and that header unless it has a valid one.
     ///
     /// # Errors
     /// It can't be used.
-    fn open_flash(&self, path: &Path, new: Header) -> io::Result<(Descriptor, Header)>;
+    fn open_flash(&self, path: &Path, new: &Header) -> io::Result<(Descriptor, Header)>;
+
+    /// Writes its header, makes it durable, and then cuts off what the header no longer needs. This blocks.
+    ///
+    /// # Errors
+    /// The disk has failed.
+    fn sync_flash(&self, header: &Header) -> io::Result<()>;
 }
 
 /// The memory of one operation on it.

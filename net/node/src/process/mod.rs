@@ -65,7 +65,7 @@ pub(crate) struct Process {
     pub(crate) shares: ShareRules,
     pub(crate) scripts: Scripts,
     pub(crate) snapshots: Snapshots,
-    pub(crate) flash: Option<FlashFile>,
+    pub(crate) flash: Option<Arc<FlashFile>>,
     pub(crate) tls: Option<TlsSettings>,
     /// The actual port for RESP.
     pub(crate) port: u16,
@@ -137,7 +137,7 @@ impl Process {
             .for_each(|shard| shard.learn_with(Arc::clone(&learner)));
         let flash = parts
             .flash
-            .map(|opened| FlashFile::new(opened, &budget, parts.started.time));
+            .map(|opened| Arc::new(FlashFile::new(opened, &budget, parts.started.time)));
         if let Some(flash) = &flash {
             parts
                 .shards

@@ -33,7 +33,7 @@ pub(super) fn gauges(file_bytes: u64, disk: &DiskCounts, stats: &FlashStats) -> 
     ]
 }
 
-pub(super) fn counters(disk: &DiskCounts, stats: &FlashStats) -> Figures<9> {
+pub(super) fn counters(disk: &DiskCounts, stats: &FlashStats) -> Figures<11> {
     [
         (
             "hits",
@@ -41,6 +41,16 @@ pub(super) fn counters(disk: &DiskCounts, stats: &FlashStats) -> Figures<9> {
             stats.hits,
         ),
         ("demotions", "Values that went to flash", stats.demoted),
+        (
+            "reused",
+            "Values that went to flash without a write, since they were still there",
+            stats.reused,
+        ),
+        (
+            "compacted_bytes",
+            "Bytes that were written again to reclaim the dead space around them",
+            stats.moved_bytes,
+        ),
         (
             "promotions",
             "Values that came back into memory",

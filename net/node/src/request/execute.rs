@@ -253,6 +253,7 @@ impl Client {
             },
             needs_all_ranges: self.state.sees_one_server(dispatcher.is_whole()),
             is_waiter: self.waiter.is_some(),
+            is_untouched: self.state.is_no_touch,
             write_id: self.state.write_id,
         }
     }

@@ -71,6 +71,11 @@ impl IncomingBody {
             return Ok(());
         };
         context.take_patiently(&shard.into())?;
+        if let Some(key) = &self.new_key {
+            context
+                .dispatcher
+                .await_room_for_value((database, key), self.len, context.tokens)?;
+        }
         let budget = &context.dispatcher.process().budget;
         if let (Some(key), Some(place)) = (self.new_key.take(), self.chains.last_mut()) {
             let held = context.tokens.shard(shard);

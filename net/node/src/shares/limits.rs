@@ -7,6 +7,7 @@ use fulmar_engine::limits::SHARES_MAX;
 use fulmar_engine::{Eviction, Share};
 use fulmar_shard::{Bug, share_reserve_bytes};
 
+use crate::config::share_rule::Size;
 use crate::config::share_rule::{ShareRule, shown};
 
 /// At most so many percent of the limit are promised. The index and the buffers are common to all.
@@ -80,6 +81,8 @@ impl Limits {
             &rule.name,
         );
         let [min, max] = [rule.min, rule.max].map(|size| Some(size?.bytes(limit)));
+        share.flash_parts = [(rule.min, 0), (rule.max, Share::WHOLE)]
+            .map(|(size, default)| size.and_then(Size::part).unwrap_or(default));
         share.bytes_min = min.filter(|_| !Bug::IgnoresMinimums.is_on()).unwrap_or(0);
         share.bytes_max = max
             .or_else(|| min.filter(|&min| min > 0 && share.keeps_items(eviction)))

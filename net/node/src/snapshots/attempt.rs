@@ -12,6 +12,7 @@ use fulmar_shard::{Budget, Charge};
 
 use super::State;
 use super::watchdog::Watchdog;
+use crate::flash::SnapshotSync;
 use crate::host::NewSnapshot;
 use crate::locks::lock;
 
@@ -29,8 +30,8 @@ pub(crate) struct Attempt {
     pub(crate) format: fulmar_shard::snapshot::Format,
     pub(crate) file: Box<dyn NewSnapshot>,
     pub(crate) began: Time,
-    /// When it began to wait for the writes to flash.
-    pub(crate) flushed_at: OnceLock<Time>,
+    /// It is complete, and takes its place once this is over.
+    pub(crate) flash_sync: Mutex<Option<SnapshotSync>>,
     pub(crate) bytes_count: Mutex<u64>,
     /// The cores that have not caught up yet for the first time. Until then the others wait: they would only write
     /// the same keys again and again.
@@ -73,7 +74,9 @@ impl Attempt {
     pub(crate) fn close(&self, ending: Ending) {
         if !self.is_closed.swap(true, Relaxed) {
             *lock(&self.ending) = Some(ending);
-            self.file.close(ending.is_ok());
+            if lock(&self.flash_sync).is_none() {
+                self.file.close(ending.is_ok());
+            }
         }
     }
 

@@ -113,7 +113,7 @@ impl Found {
         self.lacks_flash = self.flash().is_some_and(|(id, _)| Some(id) != flash_id);
         if self.lacks_flash {
             tracing::warn!(
-                "the snapshot's values on flash are left out: they need the same file in --flash-dir, and the same --flash-size"
+                "the snapshot's values on flash are left out: they need the same file in --flash-dir"
             );
         }
     }

@@ -37,7 +37,10 @@ impl Host for TestHost {
 }
 
 impl FlashFiles for TestHost {
-    fn open_flash(&self, _: &Path, _: Header) -> io::Result<(Descriptor, Header)> {
+    fn sync_flash(&self, _: &Header) -> io::Result<()> {
+        Err(ErrorKind::Unsupported.into())
+    }
+    fn open_flash(&self, _: &Path, _: &Header) -> io::Result<(Descriptor, Header)> {
         Err(ErrorKind::Unsupported.into())
     }
 }

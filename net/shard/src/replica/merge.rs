@@ -43,11 +43,10 @@ impl Shard {
         let Some(range) = Replication::range_of_merge(message.1) else {
             return false;
         };
-        self.cache.trim_segments();
         let may_write = self.can_serve(range.index(), Access::Write)
             && self.reservations.owner(range.index()).is_none()
             && !self.consumers.locks.has_range(range)
-            && !self.cache.is_flash_behind()
+            && !self.batch_awaits_flash()
             && !is_held_back(range);
         let last_seq = |shard: &Self| {
             shard

@@ -323,7 +323,6 @@ impl Store for ShardStore<'_> {
     fn touch(&mut self, range: Range, key: &[u8]) {
         let key = self.key(range, key);
         self.cache.touch(&key, self.time);
-        self.cache.recall(&key);
     }
 
     fn find_ages(&mut self) {

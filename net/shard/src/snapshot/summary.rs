@@ -44,7 +44,7 @@ pub struct Summary {
     pub node: Option<NodeId>,
     /// The records of the function libraries.
     pub libraries: Vec<u8>,
-    /// With [`Format::Flash`]: the id of the flash file, and the head of its log.
+    /// With [`Format::Flash`]: the id of the flash file, and the head of the ring that it was in its version 1.
     pub flash: Option<(u64, u64)>,
     /// One for each shard.
     pub streams: Vec<Stream>,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fulmar_engine::Eviction;
-use fulmar_engine::flash::{Header, Log};
+use fulmar_engine::flash::{Header, Log, LogConfig};
 use fulmar_shard::{Budget, Flash};
 
 use super::cases::{pair, pass_one, range_a};
@@ -15,7 +15,13 @@ const COLD: &[u8] = b"{a}cold";
 fn with_flash(node: usize) -> (World, Arc<Flash>) {
     let (mut world, log) = (
         pair(ROOMY),
-        Log::new(Header::new(7, 64 << 20), 0, 2, Vec::new()),
+        Log::new(
+            Header::new(7, 64 << 20),
+            LogConfig {
+                file_bytes: 64 << 20,
+                ..LogConfig::default()
+            },
+        ),
     );
     let flash = Flash::new(log, &Budget::new(ROOMY.memory_bytes, 1, Eviction::Lru));
     world.nodes[node].shard_mut(range_a()).use_flash(&flash);

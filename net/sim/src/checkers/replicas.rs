@@ -55,7 +55,7 @@ pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> 
                         || may_be_missing(key),
                         |other| {
                             (other.0.as_ref().zip(value.as_ref())).map_or_else(
-                                || timeline.setup.may_lose_flash(),
+                                || timeline.setup.has_faulty_flash(),
                                 |(one, other)| one == other,
                             ) && is_close(other.1)
                         },

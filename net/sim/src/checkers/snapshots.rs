@@ -9,7 +9,7 @@ use crate::plan::Disk;
 
 /// What a snapshot may take beside the writing of its data. That covers the slowest sync.
 const SLACK_US: u64 = 1_500 * MS;
-/// How long the last one waits for the writes to flash.
+/// How long one waits for the writes to flash.
 const FLUSH_US: u64 = 2_000 * MS;
 
 /// The snapshots of one process.
@@ -53,8 +53,7 @@ impl Snapshots {
         self.items_bytes_max = self
             .items_bytes_max
             .max(super::memory::items_bytes(&stats.shards.engine));
-        let awaits_flash =
-            timeline.setup.flash == Some(Disk::Faulty) && timeline.stopped_at[index] >= Some(since);
+        let awaits_flash = timeline.setup.flash == Some(Disk::Faulty);
         let us_max = SLACK_US
             + u64::from(awaits_flash) * FLUSH_US
             + 3 * self.items_bytes_max / DISK_BYTES_PER_US_MIN;

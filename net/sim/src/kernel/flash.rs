@@ -1,6 +1,6 @@
 //! A machine's flash file. A faulty disk delays, refuses, tears, corrupts and drops its reads and writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fulmar_engine::flash::{BLOCK_BYTES, Header, Location};
 use fulmar_node::host::DiskIo;
@@ -12,18 +12,40 @@ const REFUSALS: [i32; 2] = [-5, -28];
 
 #[derive(Default)]
 pub(crate) struct FlashFile {
-    pub(super) header: Option<Header>,
+    header: Option<Header>,
+    len: u64,
     pub(crate) is_faulty: bool,
     /// By offset.
     blocks: BTreeMap<u64, Vec<u8>>,
+    /// The offsets of those that were written since the last sync.
+    unsynced: BTreeSet<u64>,
 }
 
 impl FlashFile {
+    pub(super) fn open(&mut self, new: &Header) -> Header {
+        self.len = self.len.max(new.file_bytes);
+        self.header.get_or_insert_with(|| new.clone()).clone()
+    }
+
+    pub(super) fn sync(&mut self, header: &Header) {
+        self.header = Header::decode(&header.encode()).ok();
+        self.unsynced.clear();
+        if !header.has_surplus() {
+            self.len = header.file_bytes;
+            self.blocks.split_off(&self.len);
+        }
+    }
+
+    pub(super) fn lose_power(&mut self) {
+        self.blocks
+            .retain(|offset, _| !self.unsynced.remove(offset));
+    }
+
     /// `None` if the record is bad.
     pub(crate) fn string_at(&self, location: &Location) -> Option<Vec<u8>> {
         let (position, len) = location.blocks();
         let mut blocks = vec![0; len];
-        self.read(self.header?.offset_of(position), &mut blocks);
+        self.read(self.header.as_ref()?.offset_of(position), &mut blocks);
         location.decode(&blocks).map(Vec::from)
     }
 
@@ -54,10 +76,9 @@ impl State {
     /// Carries it out at its end, and returns its result.
     pub(super) fn do_flash_io(&mut self, machine: usize, offset: u64, io: &mut DiskIo) -> i32 {
         let (file, len) = (&mut self.machines[machine].flash, io.blocks().len());
-        let file_bytes = file.header.expect("it is open").file_bytes;
         assert!(
-            offset > 0 && offset + len as u64 <= file_bytes,
-            "it stays within the ring"
+            offset > 0 && (offset + len as u64 <= file.len || matches!(io, DiskIo::Read(_))),
+            "a write stays within the file"
         );
         assert!(
             [offset, len as u64, io.blocks().as_ptr().addr() as u64]
@@ -87,6 +108,8 @@ impl State {
             DiskIo::Write(segment) => {
                 let mut bytes = segment.blocks().to_vec();
                 bytes[at] ^= bit;
+                file.unsynced
+                    .extend((offset..offset + moved as u64).step_by(BLOCK_BYTES));
                 file.blocks.extend(
                     (offset..)
                         .step_by(BLOCK_BYTES)

@@ -82,14 +82,13 @@ impl Host for SimHost {
 }
 
 impl FlashFiles for SimHost {
-    fn open_flash(&self, _: &Path, new: Header) -> io::Result<(Descriptor, Header)> {
-        Ok((
-            0,
-            *self.kernel.lock().machines[self.machine]
-                .flash
-                .header
-                .get_or_insert(new),
-        ))
+    fn open_flash(&self, _: &Path, new: &Header) -> io::Result<(Descriptor, Header)> {
+        Ok((0, self.kernel.lock().machines[self.machine].flash.open(new)))
+    }
+
+    fn sync_flash(&self, header: &Header) -> io::Result<()> {
+        self.kernel.lock().machines[self.machine].flash.sync(header);
+        Ok(())
     }
 }
 

@@ -148,6 +148,9 @@ impl State {
         }
         (machine.next_write, machine.written) = (None, None);
         (machine.control, machine.has_power) = (None, has_power);
+        if !has_power {
+            machine.flash.lose_power();
+        }
         for core in self.cores.iter_mut().filter(|core| core.machine == index) {
             core.is_alive = false;
         }

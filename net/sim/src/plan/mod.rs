@@ -337,9 +337,8 @@ impl Setup {
         }
     }
 
-    /// A crash may come between a snapshot and the writes of its last strings.
-    pub(crate) fn may_lose_flash(&self) -> bool {
-        self.flash == Some(Disk::Faulty) || self.snapshot_ms.is_some() && self.loads_after_crash
+    pub(crate) fn has_faulty_flash(&self) -> bool {
+        self.flash == Some(Disk::Faulty)
     }
 
     /// Whether clients can use it like a single server throughout.

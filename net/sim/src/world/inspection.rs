@@ -43,7 +43,7 @@ impl World<'_> {
             if let Some((_, disk)) = stats.flash.filter(|(_, disk)| disk.reads.count() > 0) {
                 scene.judge("flash", |_, _| {
                     require(
-                        disk.failed_reads == 0 || scene.setup.may_lose_flash(),
+                        disk.failed_reads == 0 || scene.setup.has_faulty_flash(),
                         || format!("{} reads of a sound disk have failed", disk.failed_reads),
                     )
                 });

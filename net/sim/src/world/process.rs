@@ -276,10 +276,11 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
             .filter(|_| launch.machine % 3 != 1)
             .map(|disk| FlashConfig {
                 directory: "flash".into(),
-                bytes_max: if disk == Disk::Sound {
-                    1 << 40
-                } else {
-                    16 << 20
+                // It is written many times over, and a restart makes it larger or smaller.
+                bytes_max: match disk {
+                    Disk::Sound if launch.is_restart == (launch.machine == 0) => 40 << 20,
+                    Disk::Sound => 32 << 20,
+                    Disk::Faulty => 16 << 20,
                 },
                 write_limit: None,
             }),

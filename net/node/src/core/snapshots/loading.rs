@@ -179,6 +179,9 @@ impl Reader {
         let is_busy = |&index: &ShardIndex| {
             let mut tokens = dispatcher.tokens();
             if dispatcher.take_for_chore(index, &mut tokens) {
+                if tokens.shard(index).batch_awaits_flash() {
+                    return true;
+                }
                 process.budget.settle(&mut tokens);
                 // What was in memory before may include the reserve.
                 let _reserve = process

@@ -21,8 +21,6 @@ use crate::snapshots::{Last, State};
 const OVERRUN_DIVISOR: usize = 32;
 const OVERRUN_BYTES: (usize, usize) = (4 << 20, 256 << 20);
 
-/// How long the last snapshot waits for the writes to flash.
-const FLUSH_MS_MAX: u64 = 2_000;
 /// The least and the most time for which long commands wait while it saves the results of the last ones.
 const CLOSING_MS: (u64, u64) = (200, 10_000);
 const ENDLESS: &str = "values are replaced faster than they can be saved";
@@ -64,6 +62,9 @@ pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
             });
         end(&mut state, result, dispatcher);
         return true;
+    }
+    if attempt.awaits_flash(dispatcher) {
+        return false;
     }
     if attempt.is_stalled(budget, dispatcher.now().time) {
         attempt.close(Err(STALLED));
@@ -131,7 +132,7 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
         is_closed: AtomicBool::new(false),
         ending: Mutex::new(None),
         ranges: OnceLock::new(),
-        flushed_at: OnceLock::new(),
+        flash_sync: Mutex::new(None),
         changes_count: 0.into(),
         memory: Mutex::new(Charge::new(Account::Snapshots, &process.budget)),
         watchdog: Mutex::new(Watchdog::new(dispatcher.now().time)),
@@ -238,6 +239,19 @@ impl Writer {
 }
 
 impl Attempt {
+    /// Closes a complete file once the records that it points to are durable.
+    fn awaits_flash(&self, dispatcher: &Dispatcher<'_>) -> bool {
+        let mut sync = lock(&self.flash_sync);
+        if let Some(flash) = &dispatcher.process().flash
+            && sync
+                .take_if(|sync| flash.continue_sync(sync, dispatcher.now().time))
+                .is_some()
+        {
+            self.file.close(matches!(*lock(&self.ending), Some(Ok(_))));
+        }
+        sync.is_some()
+    }
+
     /// Ends the file if all streams can catch up in one step.
     fn finish(&self, dispatcher: &Dispatcher<'_>) {
         let (process, now) = (dispatcher.process(), dispatcher.now());
@@ -256,17 +270,14 @@ impl Attempt {
             return;
         }
         closing_until_ms.store(0, Relaxed);
-        let is_flash_written = indices()
-            .filter(|&index| !tokens.shard(index).flush_flash())
-            .count()
-            == 0;
-        // The writes to flash would end with the process.
-        if !is_flash_written
-            && process.is_stopping()
-            && now.time.0 < self.flushed_at.get_or_init(|| now.time).0 + FLUSH_MS_MAX
-        {
-            return;
-        }
+        *lock(&self.flash_sync) = process.flash.as_ref().map(|flash| {
+            flash.begin_sync(
+                indices()
+                    .map(|index| tokens.shard(index).flush_flash())
+                    .collect(),
+                now.time,
+            )
+        });
         let finish = |index| {
             self.changes_count
                 .fetch_add(tokens.shard(index).changes_count(), Relaxed);
@@ -291,7 +302,7 @@ impl Attempt {
             flash: process
                 .flash
                 .as_ref()
-                .map(|flash| (flash.tier.log.header.id, flash.tier.log.head())),
+                .map(|flash| (flash.tier.log.header.id, flash.tier.log.ring_head())),
             streams,
         };
         summary.set_saving_ms(now.time.0 - self.began.0);

@@ -84,12 +84,7 @@ impl InboundNodeSession {
             Ok(opened) => opened,
             Err(stop) => return stop,
         };
-        if late_ms < FLASH_HELD_MS_MAX
-            && context
-                .tokens
-                .shard(shard)
-                .sync_awaits_flash(context.dispatcher.now())
-        {
+        if late_ms < FLASH_HELD_MS_MAX && context.tokens.shard(shard).batch_awaits_flash() {
             self.lateness.note_held(context.now());
             context.dispatcher.wait(Wake::Disk, context.id);
             return Some(Stop::Wait);

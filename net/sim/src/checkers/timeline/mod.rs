@@ -124,7 +124,11 @@ impl Timeline {
     pub(crate) fn note_eviction(&mut self, machine: usize, item: Evicted, now: u64) -> Verdict {
         let has_reason = match item.loss {
             Loss::Value => false,
-            Loss::Stub => self.setup.may_lose_flash(),
+            Loss::Stub => self.setup.has_faulty_flash(),
+            Loss::Record => {
+                self.setup.has_faulty_flash()
+                    || self.setup.snapshot_ms.is_some() && self.setup.loads_after_crash
+            }
             Loss::Copy => true,
             Loss::Invalidated => self
                 .periods

@@ -1,0 +1,166 @@
+//! Lets a write wait while the room that it needs is being made, so that nothing is lost for its speed.
+
+use std::collections::BTreeMap;
+
+use fulmar_commands::table::{CommandId, Flags, Scope};
+use fulmar_engine::{Database, Key, Lag, Time};
+use fulmar_shard::{ShardIndex, ShardMask};
+
+use super::Dispatcher;
+use super::halt::{Attempt, Event};
+use super::prepare::Command;
+use crate::shards::token::Tokens;
+
+/// After this wait a write comes before new ones, so that a bulk load does not starve others.
+const PREFERRED_MS: u64 = 4;
+const WAIT_MS_MAX: u64 = 1_000;
+/// All writes that have waited for one key try again within this time.
+const RETRY_MS: u64 = 5;
+/// These need no room if their key has a plain string of at least their own length.
+const IN_PLACE: [CommandId; 7] = [
+    CommandId::named("set"),
+    CommandId::named("setex"),
+    CommandId::named("psetex"),
+    CommandId::named("incr"),
+    CommandId::named("decr"),
+    CommandId::named("incrby"),
+    CommandId::named("decrby"),
+];
+
+/// The writes that wait on one core. They are known by the hashes of their first keys, which is the same for clients, batches and links.
+#[derive(Default)]
+pub(super) struct RoomWaits(BTreeMap<u64, Wait>);
+
+struct Wait {
+    since: Time,
+    /// It is forgotten then.
+    until: Time,
+}
+
+impl RoomWaits {
+    fn admit(&mut self, hash: u64, lag: Lag, now: Time) -> Attempt {
+        let known = self.0.get_mut(&hash).filter(|wait| now <= wait.until);
+        let ms_max = match lag {
+            Lag::None => 0,
+            Lag::Some => PREFERRED_MS,
+            Lag::Much => WAIT_MS_MAX,
+        };
+        let since = known.as_ref().map_or(now, |wait| wait.since);
+        if now.0 < since.0 + ms_max {
+            self.0.insert(
+                hash,
+                Wait {
+                    since,
+                    until: Time(now.0 + WAIT_MS_MAX),
+                },
+            );
+            return Err(Event::Disk.into());
+        } else if let Some(wait) = known {
+            wait.until = wait.until.min(Time(now.0 + RETRY_MS));
+        }
+        Ok(())
+    }
+
+    pub(super) fn tick(&mut self, now: Time) {
+        self.0.retain(|_, wait| now <= wait.until);
+    }
+}
+
+pub(super) fn stores((spec, _): &Command<'_>) -> bool {
+    spec.flags.contains(Flags::DENY_OOM) || spec.scope == Scope::Script && spec.is_write()
+}
+
+fn bytes_of((_, args): &Command<'_>) -> usize {
+    args.iter().map(|arg| arg.len()).sum()
+}
+
+impl Dispatcher<'_> {
+    /// For a command that [`stores`] on one shard. `key` is its first.
+    #[inline(never)]
+    pub(super) fn await_room_in(
+        &mut self,
+        command: Command<'_>,
+        (shard, key): (ShardIndex, &Key<'_>),
+        tokens: &mut Tokens<'_>,
+    ) -> Attempt {
+        let (spec, args) = command;
+        let mut lag = self.lag_of(shard, Some(key), bytes_of(&command), tokens);
+        if lag > Lag::None && IN_PLACE.contains(&spec.id) {
+            let old = tokens
+                .shard(shard)
+                .cache()
+                .peek(key, self.now().time)
+                .and_then(|item| item.plain_slice().map(<[u8]>::len));
+            if old.is_some_and(|len| args[2..].iter().all(|arg| arg.len() <= len.max(20))) {
+                lag = Lag::None;
+            }
+        }
+        self.room_waits
+            .admit(key.hash(), lag, self.clock.now().time)
+    }
+
+    /// For commands that are executed together on these shards.
+    #[inline(never)]
+    pub(super) fn await_room(
+        &mut self,
+        commands: &[Command<'_>],
+        (database, shards): (Database, &ShardMask),
+        tokens: &mut Tokens<'_>,
+    ) -> Attempt {
+        let storing = || commands.iter().filter(|command| stores(command));
+        let bytes @ 1.. = storing().map(bytes_of).sum::<usize>() else {
+            return Ok(());
+        };
+        let first = storing().flat_map(|(spec, args)| spec.keys_in(args)).next();
+        let key = first.map(|key| self.placement.place(key).1.in_database(database));
+        let bytes = bytes / shards.iter().count().max(1);
+        let lag = shards
+            .iter()
+            .map(|shard| self.lag_of(shard, key.as_ref(), bytes, tokens))
+            .max();
+        self.room_waits.admit(
+            key.map_or(0, |key| key.hash()),
+            lag.unwrap_or(Lag::None),
+            self.clock.now().time,
+        )
+    }
+
+    /// For a long value that is about to be received into its shard.
+    pub(crate) fn await_room_for_value(
+        &mut self,
+        (database, name): (Database, &[u8]),
+        len: usize,
+        tokens: &mut Tokens<'_>,
+    ) -> Attempt {
+        let (shard, key) = self.placement.place(name);
+        let lag = self.lag_of(shard, Some(&key.in_database(database)), len, tokens);
+        self.room_waits
+            .admit(key.hash(), lag, self.clock.now().time)
+    }
+
+    fn lag_of(
+        &mut self,
+        shard: ShardIndex,
+        key: Option<&Key<'_>>,
+        bytes: usize,
+        tokens: &mut Tokens<'_>,
+    ) -> Lag {
+        tokens.shard(shard).flash_lag(key, bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Lag, RoomWaits, Time};
+
+    #[test]
+    fn a_write_waits_for_a_bounded_time_and_the_next_waits_anew() {
+        let mut waits = RoomWaits::default();
+        let mut admitted_at =
+            |lag, from: u64| (from..5_000).find(|&ms| waits.admit(7, lag, Time(ms)).is_ok());
+        assert_eq!(admitted_at(Lag::None, 0), Some(0));
+        assert_eq!(admitted_at(Lag::Some, 10), Some(14));
+        assert_eq!(admitted_at(Lag::Some, 16), Some(16));
+        assert_eq!(admitted_at(Lag::Much, 20), Some(1_020));
+    }
+}
