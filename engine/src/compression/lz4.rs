@@ -1,9 +1,9 @@
 //! Safe calls into the LZ4 library. `lz4-sys` builds it, but does not declare its functions for dictionaries.
 //!
 //! # Invariants
-//! 1. A `Streams` owns two valid streams of the library.
-//! 2. Those of a `Codebook` point into its dictionary, and are only read once it is made.
-//! 3. Those of a `Compressor` are reset before each use, so their old pointers are never followed.
+//! 1. An `OwnedStream` is a valid stream of the library.
+//! 2. That of a `Codebook` points into its dictionary, and is only read once it is made.
+//! 3. That of a `Compressor` is reset before each use, so its old pointers are never followed.
 
 use std::ffi::{c_int, c_void};
 use std::ptr::NonNull;
@@ -12,33 +12,20 @@ use std::sync::Arc;
 use lz4_sys::{LZ4_compress_default, LZ4_compressBound};
 
 use super::Dictionary;
+use super::encoder::{Encoder, Index};
 
 /// Level 6 gains 2 % for a third more time.
 const THOROUGH_LEVEL: c_int = 4;
-/// The two streams of the library together.
-const STREAMS_BYTES: usize = 273 << 10;
+const STREAM_BYTES: usize = 257 << 10;
 
 type Stream = NonNull<c_void>;
 
 unsafe extern "C" {
-    safe fn LZ4_createStream() -> Option<Stream>;
     safe fn LZ4_createStreamHC() -> Option<Stream>;
-    fn LZ4_freeStream(stream: Stream) -> c_int;
     fn LZ4_freeStreamHC(stream: Stream) -> c_int;
-    fn LZ4_resetStream_fast(stream: Stream);
     fn LZ4_resetStreamHC_fast(stream: Stream, level: c_int);
-    fn LZ4_loadDictSlow(stream: Stream, dictionary: *const u8, len: c_int) -> c_int;
     fn LZ4_loadDictHC(stream: Stream, dictionary: *const u8, len: c_int) -> c_int;
-    fn LZ4_attach_dictionary(stream: Stream, dictionary: Stream);
     fn LZ4_attach_HC_dictionary(stream: Stream, dictionary: Stream);
-    fn LZ4_compress_fast_continue(
-        stream: Stream,
-        from: *const u8,
-        to: *mut u8,
-        len: c_int,
-        room: c_int,
-        acceleration: c_int,
-    ) -> c_int;
     fn LZ4_compress_HC_continue(
         stream: Stream,
         from: *const u8,
@@ -59,52 +46,49 @@ unsafe extern "C" {
 /// How hard a string is compressed. Reading costs the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effort {
-    /// Plain LZ4.
+    /// In one pass.
     Fast,
-    /// LZ4-HC: about a quarter shorter, in six times the time.
+    /// LZ4-HC: about a tenth shorter, in four times the time.
     Thorough,
 }
 
 impl Effort {
     /// About the length of a fast block, from that of one with this effort.
     pub(crate) fn as_if_fast(self, len: usize) -> usize {
-        len + len * self as usize * 2 / 5
+        len + len * self as usize / 9
     }
 }
 
 /// A dictionary with the tables for finding matches in it.
 pub struct Codebook {
-    streams: Streams,
+    stream: OwnedStream,
+    index: Index,
     dictionary: Arc<Dictionary>,
 }
 
 /// The working memory for compressing.
 #[derive(Default)]
-pub struct Compressor(Streams);
+pub struct Compressor(Encoder, OwnedStream);
 
-struct Streams {
-    fast: Stream,
-    thorough: Stream,
-}
+struct OwnedStream(Stream);
 
 // SAFETY: a stream is heap memory that belongs to no thread.
-unsafe impl Send for Streams {}
+unsafe impl Send for OwnedStream {}
 // SAFETY: invariant 2.
 unsafe impl Sync for Codebook {}
 
 impl Codebook {
     /// Its memory beside the dictionary.
-    pub const BYTES: usize = STREAMS_BYTES;
+    pub const BYTES: usize = STREAM_BYTES + Index::BYTES;
 
     /// Builds the tables, in about a millisecond.
     pub fn new(dictionary: Arc<Dictionary>) -> Self {
-        let (streams, bytes) = (Streams::default(), dictionary.bytes());
-        // SAFETY: invariant 1, and the dictionary outlives the streams.
-        unsafe { LZ4_loadDictSlow(streams.fast, bytes.as_ptr(), length(bytes)) };
-        // SAFETY: the same.
-        unsafe { LZ4_loadDictHC(streams.thorough, bytes.as_ptr(), length(bytes)) };
+        let (stream, bytes) = (OwnedStream::default(), dictionary.bytes());
+        // SAFETY: invariant 1, and the dictionary outlives the stream.
+        unsafe { LZ4_loadDictHC(stream.0, bytes.as_ptr(), length(bytes)) };
         Self {
-            streams,
+            stream,
+            index: Index::new(bytes),
             dictionary,
         }
     }
@@ -117,7 +101,7 @@ impl Codebook {
 
 impl Compressor {
     /// Its memory.
-    pub const BYTES: usize = STREAMS_BYTES;
+    pub const BYTES: usize = STREAM_BYTES + Encoder::BYTES;
 
     /// Appends the block of a string.
     #[expect(
@@ -135,41 +119,36 @@ impl Compressor {
         // SAFETY: it only computes.
         let room = unsafe { LZ4_compressBound(len) };
         out.resize(start + room.unsigned_abs() as usize, 0);
-        let (to, Streams { fast, thorough }) = (out[start..].as_mut_ptr(), &self.0);
+        let Self(encoder, OwnedStream(stream)) = self;
+        if effort == Effort::Fast {
+            let written = encoder.encode(
+                plain,
+                (codebook.dictionary.bytes(), &codebook.index),
+                &mut out[start..],
+            );
+            return out.truncate(start + written);
+        }
         // SAFETY: invariants 1 to 3, and each buffer is passed with its length.
         let written = unsafe {
-            match effort {
-                Effort::Fast => {
-                    LZ4_resetStream_fast(*fast);
-                    LZ4_attach_dictionary(*fast, codebook.streams.fast);
-                    LZ4_compress_fast_continue(*fast, from, to, len, room, 1)
-                }
-                Effort::Thorough => {
-                    LZ4_resetStreamHC_fast(*thorough, THOROUGH_LEVEL);
-                    LZ4_attach_HC_dictionary(*thorough, codebook.streams.thorough);
-                    LZ4_compress_HC_continue(*thorough, from, to, len, room)
-                }
-            }
+            LZ4_resetStreamHC_fast(*stream, THOROUGH_LEVEL);
+            LZ4_attach_HC_dictionary(*stream, codebook.stream.0);
+            LZ4_compress_HC_continue(*stream, from, out[start..].as_mut_ptr(), len, room)
         };
         assert!(written > 0, "there is room for the longest block");
         out.truncate(start + written.unsigned_abs() as usize);
     }
 }
 
-impl Default for Streams {
+impl Default for OwnedStream {
     fn default() -> Self {
-        let [fast, thorough] =
-            [LZ4_createStream(), LZ4_createStreamHC()].map(|one| one.expect("out of memory"));
-        Self { fast, thorough }
+        Self(LZ4_createStreamHC().expect("out of memory"))
     }
 }
 
-impl Drop for Streams {
+impl Drop for OwnedStream {
     fn drop(&mut self) {
         // SAFETY: invariant 1.
-        unsafe { LZ4_freeStream(self.fast) };
-        // SAFETY: the same.
-        unsafe { LZ4_freeStreamHC(self.thorough) };
+        unsafe { LZ4_freeStreamHC(self.0) };
     }
 }
 

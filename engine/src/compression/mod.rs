@@ -7,6 +7,7 @@
 
 mod decoders;
 mod dictionary;
+mod encoder;
 mod envelope;
 mod lz4;
 
