@@ -69,7 +69,7 @@ mod wheel;
 pub use attributes::{Attributes, Freshness, Version};
 pub use cache::{
     Cache, Chain, Draft, Editor, End, Guide, Idleness, Lag, Lease, LongReadId, Need, PackedCopy,
-    Progress, Put, Reclaim, Rooms, SAMPLED_STRING_BYTES_MAX, SWEEP_MEMORY_DIVISOR, Supply,
+    Progress, Put, Reclaim, Rooms, SAMPLED_STRING_BYTES_MAX, SWEEP_MEMORY_DIVISOR, Supply, Traffic,
 };
 pub use collection::{Collection, CollectionType, Direction, Element, FieldDeadline, Text};
 pub use compression::{Codebook, Compressed, Compressor, Dictionary, Effort, shrinks_to};

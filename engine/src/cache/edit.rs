@@ -92,7 +92,7 @@ impl Cache {
             .ok_or(StoreError::ValueTooLong)?;
         let len = self.value_len(old).max(end);
         self.check_lengths(key, len)?;
-        self.note_edit(old, len);
+        self.note_edit(key, old, len);
         let deadline = old.and_then(|handle| self.deadline(handle));
         let is_long = old.is_some_and(|handle| self.slab.meta(handle).has(Meta::CHAIN));
         let extensions = self.extensions(deadline, &self.attributes_after_edit(old));

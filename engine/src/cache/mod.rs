@@ -69,7 +69,7 @@ use budget::Unneeded;
 pub use budget::{Lag, Need, Supply};
 pub use chain::{Chain, Rooms};
 pub use collections::{Draft, PackedCopy};
-pub use compress::Guide;
+pub use compress::{Guide, Traffic};
 pub use editor::{Editor, Put};
 use evacuate::Evacuation;
 use field_timers::FieldTimers;

@@ -1,5 +1,6 @@
 //! Samples of items, by their memory and by their eviction.
 
+use crate::ShareId;
 use crate::cache::Cache;
 use crate::item::{Item, Kind};
 use crate::key::Database;
@@ -32,6 +33,29 @@ impl Cache {
     /// The memory from which [`sample_memory`](Self::sample_memory) chooses.
     pub fn sampled_bytes(&self) -> usize {
         self.slab.touched_count() * PAGE_BYTES
+    }
+
+    /// The numbers of a share's pages. O(pages).
+    pub fn pages_of(&self, share: ShareId) -> Vec<u32> {
+        let is_own = |&page: &u32| {
+            self.slab
+                .chunk_from(page as usize * PAGE_BYTES)
+                .is_some_and(|chunk| self.slab.bin_of(chunk).share == share)
+        };
+        (0..)
+            .take(self.slab.touched_count())
+            .filter(is_own)
+            .collect()
+    }
+
+    /// The memory of these.
+    pub fn page_bytes_of(&self, share: ShareId) -> usize {
+        self.slab.pages_of(share) * PAGE_BYTES
+    }
+
+    /// [`sample_memory`](Self::sample_memory) within one page.
+    pub fn sample_page(&self, page: u32, random: u64, now: Time) -> Option<(Database, Item<'_>)> {
+        self.sample_memory(u64::from(page) << 32 | random >> 32, now)
     }
 
     /// The live item that a random byte belongs to, if any.

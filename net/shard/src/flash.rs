@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fulmar_engine::flash::{Availability, BLOCK_BYTES, Fetch, Log, Queue};
+use fulmar_engine::flash::{Availability, Fetch, Log, Queue};
 use fulmar_engine::{Cache, Key, Lag, Reclaim, Time};
 use fulmar_protocol::CommandError;
 
@@ -249,15 +249,9 @@ impl Shard {
 
     /// See [`Cache::flash_lag`]. To be called between commands.
     #[inline]
-    pub fn flash_lag(&mut self, key: Option<&Key<'_>>, bytes: usize) -> Lag {
+    pub(crate) fn flash_lag(&mut self, key: Option<&Key<'_>>, bytes: usize) -> Lag {
         self.cache.trim_flash();
         self.cache.flash_lag(key, bytes)
-    }
-
-    /// Whether a batch of items from another node or a snapshot should wait for the disk. To be called between commands.
-    #[inline]
-    pub fn batch_awaits_flash(&mut self) -> bool {
-        self.flash_lag(None, BLOCK_BYTES) > Lag::None
     }
 
     /// Brings strings back that may no longer be evicted, since a policy or a rule has changed.

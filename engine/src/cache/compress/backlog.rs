@@ -142,10 +142,18 @@ impl Cache {
     #[inline(always)]
     pub(in crate::cache) fn note_string(&mut self, key: &Key<'_>, len: usize) {
         if COMPRESSED_BYTES.contains(&len) {
-            self.compression.written_bytes += len as u64;
+            self.count_string(key, len);
             if let Some(backlog) = &mut self.compression.backlog {
                 backlog.push(key, len, self.config.memory_bytes_max);
             }
+        }
+    }
+
+    #[inline(always)]
+    fn count_string(&mut self, key: &Key<'_>, bytes: usize) {
+        self.compression.written_bytes += bytes as u64;
+        if self.is_divided() {
+            self.compression.traffic[self.share_of(key).index()].written += bytes as u64;
         }
     }
 
@@ -243,10 +251,10 @@ impl Cache {
 
     /// An edit makes a plain string of `len` out of `old`. It is not queued, since more edits are likely to follow.
     #[inline]
-    pub(in crate::cache) fn note_edit(&mut self, old: Option<Handle>, len: usize) {
+    pub(in crate::cache) fn note_edit(&mut self, key: &Key<'_>, old: Option<Handle>, len: usize) {
         if COMPRESSED_BYTES.contains(&len) {
             let new_bytes = len - old.map_or(0, |old| self.item(old).stored().len());
-            self.compression.written_bytes += new_bytes as u64;
+            self.count_string(key, new_bytes);
             self.owe(Effort::Fast, new_bytes);
         }
     }

@@ -20,7 +20,7 @@ use crate::compression::{
 };
 use crate::item::{Item, Meta, key_of};
 use crate::key::Key;
-use crate::limits::{COMPRESSED_BYTES, COMPRESSED_KEY_BYTES_MAX};
+use crate::limits::{COMPRESSED_BYTES, COMPRESSED_KEY_BYTES_MAX, SHARES_MAX};
 use crate::slab::Handle;
 
 /// The most items that a step looks at to find one that it can improve.
@@ -37,16 +37,26 @@ pub trait Guide {
     fn note_resized(&mut self, key: &Key<'_>, bytes: usize);
 }
 
+/// The bytes of a share's strings so far, as far as they have a length for compression.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    /// All that were written.
+    pub written: u64,
+    /// The new ones that were tried, and about what fast compression leaves of them.
+    pub tried: [u64; 2],
+}
+
 #[derive(Default)]
 pub(super) struct Compression {
     pub(super) decoders: Decoders,
     /// Of all strings so far that have a length for it.
     written_bytes: u64,
-    /// Of the new strings that were tried: their bytes before, and after fast compression.
-    tried_bytes: [u64; 2],
+    traffic: [Traffic; SHARES_MAX],
     backlog: Option<Backlog>,
     /// There is one with the backlog, but it is taken out during a step.
     workspace: Option<Box<Workspace>>,
+    /// An older plain string is being replaced, which gives its share more memory back than it takes.
+    pub(super) is_shrinking: bool,
     /// This cache's part of what all caches share.
     shared_bytes: usize,
     /// All memory beside the items.
@@ -131,9 +141,26 @@ impl Cache {
         self.compression.written_bytes
     }
 
-    /// The bytes of the new strings that were tried so far, and about what fast compression leaves of them.
-    pub fn tried_bytes_ever(&self) -> [u64; 2] {
-        self.compression.tried_bytes
+    /// What was written to a share.
+    pub fn traffic_of(&self, share: ShareId) -> Traffic {
+        let traffic = self.compression.traffic[share.index()];
+        if share != ShareId::DEFAULT {
+            return traffic;
+        }
+        // So a write without shares adds to one count.
+        let of_others: u64 = self.compression.traffic[1..]
+            .iter()
+            .map(|one| one.written)
+            .sum();
+        Traffic {
+            written: self.compression.written_bytes - of_others,
+            ..traffic
+        }
+    }
+
+    /// What compression saves.
+    pub fn saved_bytes(&self) -> u64 {
+        self.compression.decoders.saved_bytes
     }
 
     /// Compresses at most one string.
@@ -187,7 +214,8 @@ impl Cache {
         self.item(handle).value().copy_to(&mut workspace.plain);
         let pays = target.is_some_and(|target| workspace.compress(target, effort));
         if !is_of_pass {
-            let [before, after] = &mut self.compression.tried_bytes;
+            let [before, after] =
+                &mut self.compression.traffic[self.slab.bin_of(handle).share.index()].tried;
             *before += len as u64;
             *after += effort.as_if_fast(workspace.stored.len()).min(len) as u64;
         }
@@ -209,7 +237,10 @@ impl Cache {
         key_of(&self.slab, handle).clone_into(&mut workspace.key);
         let (range, hash) = self.range_and_hash(handle);
         let key = Key::new(&workspace.key, range, hash);
-        if let Some(new) = self.replace_stored((&key, handle), form, since) {
+        self.compression.is_shrinking = is_of_pass && old.is_none();
+        let replaced = self.replace_stored((&key, handle), form, since);
+        self.compression.is_shrinking = false;
+        if let Some(new) = replaced {
             guide.note_resized(&key, self.bytes_of(&self.item(new)));
             self.note_improved(is_of_pass, effort, len);
         } else {

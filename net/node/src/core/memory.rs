@@ -26,6 +26,7 @@ impl<B: Backend> Core<'_, B> {
         self.dispatcher.memory.must_shed = true;
         self.balance(Balancer::tick);
         if let Some(balancer) = &self.balancer {
+            self.process.learner.tick();
             self.process.set_common_bytes(balancer.common_bytes());
         }
     }

@@ -70,12 +70,15 @@ impl Dispatcher<'_> {
     /// Applies what is queued for this core's shard, for one time slice. True if there is more.
     pub(super) fn apply_cuts(&self, shard: &mut Shard) -> bool {
         let (cuts, mut until_us) = (&self.process.incoming_cuts, None);
-        if shard.batch_awaits_flash() {
-            return cuts.has_queued(self.own);
+        if shard.checks_writes() && cuts.has_queued(self.own) && shard.batch_awaits_room(self.now())
+        {
+            return true;
         }
         while cuts.apply_next(shard, self.now()) && cuts.has_queued(self.own) {
             let now_us = self.host().clock_us();
-            if now_us >= *until_us.get_or_insert(now_us + SLICE_US) || shard.batch_awaits_flash() {
+            if now_us >= *until_us.get_or_insert(now_us + SLICE_US)
+                || shard.batch_awaits_room(self.now())
+            {
                 return true;
             }
         }

@@ -169,7 +169,9 @@ impl<'n> Dispatcher<'n> {
 
     /// Has a connection served again when the reads have ended that were just asked for. Without any it waits for those of others, and polls.
     pub(crate) fn wait_for_disk(&mut self, id: ConnectionId) {
-        let Some(disk) = &mut self.disk else { return };
+        let Some(disk) = &mut self.disk else {
+            return self.wait(Wake::Disk, id);
+        };
         disk.may_read_ahead = !disk.asked.is_empty();
         disk.assign(Waiting::Connection(id));
         let wake = if disk.may_read_ahead || disk.has_backlog() {

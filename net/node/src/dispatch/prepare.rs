@@ -6,7 +6,7 @@
 //! | no split command means to write its keys | nothing: that is aborted, or finished here |
 //! | no long command has locked them | the lock |
 //! | no blocked client has yet to come for an element | that client |
-//! | the room for a write costs no item that could stay | the disk, for a bounded time |
+//! | the room for a write costs no item that could stay | the disk or compression, for a bounded time |
 //! | its strings are in memory | the disk |
 //! | its write id is unused | nothing: it is refused |
 
@@ -74,7 +74,10 @@ impl<'n> Dispatcher<'n> {
             shards.iter().any(|shard| tokens.shard(shard).may_delay()),
             None,
         );
-        if self.nodes.is_some() || may_delay || self.disk.is_some() || write_id.is_some() {
+        let checks_writes = shards
+            .iter()
+            .any(|shard| tokens.shard(shard).checks_writes());
+        if self.nodes.is_some() || may_delay || checks_writes || write_id.is_some() {
             let queued = Vec::from_iter(queue.into_iter().flat_map(Transaction::commands));
             let queued = Vec::from_iter(queued.iter().map(|(spec, args)| (*spec, &args[..])));
             let commands = if queue.is_some() {
@@ -100,8 +103,10 @@ impl<'n> Dispatcher<'n> {
                     self.await_keys(one, (database, shards), passes_waiters, tokens)
                 })?;
             }
-            if self.disk.is_some() && !shards.is_empty() {
+            if checks_writes {
                 self.await_room(commands, (database, shards), tokens)?;
+            }
+            if self.disk.is_some() && !shards.is_empty() {
                 self.await_strings(commands, (database, footprint.is_untouched), tokens)?;
             }
             receipt = write_id
@@ -154,10 +159,10 @@ impl<'n> Dispatcher<'n> {
                 self.await_keys((spec, args), (key.database(), &index.into()), false, tokens)?;
             }
         }
+        if tokens.shard(index).checks_writes() && stores(&(spec, args)) {
+            self.await_room_in((spec, args), (index, key), tokens)?;
+        }
         if self.disk.is_some() {
-            if stores(&(spec, args)) {
-                self.await_room_in((spec, args), (index, key), tokens)?;
-            }
             self.await_strings_in((spec, args), (index, key), tokens)?;
         }
         if self.nodes.is_none() && spec.is_write() {

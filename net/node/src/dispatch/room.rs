@@ -84,7 +84,10 @@ impl Dispatcher<'_> {
         tokens: &mut Tokens<'_>,
     ) -> Attempt {
         let (spec, args) = command;
-        let mut lag = self.lag_of(shard, Some(key), bytes_of(&command), tokens);
+        let mut lag = tokens
+            .shard(shard)
+            .prepare_write(Some(key), bytes_of(&command), self.now());
+        self.compression.is_due |= shard == self.own && tokens.shard(shard).has_new_strings();
         if lag > Lag::None && IN_PLACE.contains(&spec.id) {
             let old = tokens
                 .shard(shard)
@@ -116,7 +119,11 @@ impl Dispatcher<'_> {
         let bytes = bytes / shards.iter().count().max(1);
         let lag = shards
             .iter()
-            .map(|shard| self.lag_of(shard, key.as_ref(), bytes, tokens))
+            .map(|shard| {
+                tokens
+                    .shard(shard)
+                    .prepare_write(key.as_ref(), bytes, self.now())
+            })
             .max();
         self.room_waits.admit(
             key.map_or(0, |key| key.hash()),
@@ -133,19 +140,12 @@ impl Dispatcher<'_> {
         tokens: &mut Tokens<'_>,
     ) -> Attempt {
         let (shard, key) = self.placement.place(name);
-        let lag = self.lag_of(shard, Some(&key.in_database(database)), len, tokens);
+        let lag =
+            tokens
+                .shard(shard)
+                .prepare_write(Some(&key.in_database(database)), len, self.now());
         self.room_waits
             .admit(key.hash(), lag, self.clock.now().time)
-    }
-
-    fn lag_of(
-        &mut self,
-        shard: ShardIndex,
-        key: Option<&Key<'_>>,
-        bytes: usize,
-        tokens: &mut Tokens<'_>,
-    ) -> Lag {
-        tokens.shard(shard).flash_lag(key, bytes)
     }
 }
 

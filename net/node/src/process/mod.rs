@@ -233,6 +233,7 @@ impl Process {
 
     /// Sets the memory limit, which [`MemoryLimit::refusal`](crate::config::memory_limit::MemoryLimit::refusal) has allowed.
     pub(crate) fn set_memory_bytes_max(&self, bytes: u64) {
+        self.learner.defer_shrinking();
         self.budget
             .set_limit(usize::try_from(bytes).unwrap_or(usize::MAX));
         self.tracking.set_memory_bytes_max(bytes);

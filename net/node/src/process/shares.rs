@@ -79,6 +79,7 @@ impl Process {
         if differs {
             let rules = Vec::from_iter(self.shares.all().iter().map(ToString::to_string));
             tracing::info!(rules = rules.join("; "), "the shares have changed");
+            self.learner.defer_shrinking();
             self.apply_policies();
         }
         Ok(differs)

@@ -69,6 +69,7 @@ consumers! {
     locks: crate::locks::Locks,
     intents: crate::intents::Intents,
     flash: Option<std::sync::Arc<crate::Flash>>,
+    write_check: crate::compression::WriteCheck,
     watches: crate::watch::Watches,
     waiters: crate::waiters::Waiters,
     listeners: super::listeners::Listeners,

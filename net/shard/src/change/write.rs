@@ -91,6 +91,7 @@ impl Shard {
         let is_new = self.consumers.want_new_keys() && (event.is_none() || self.lacks(key, now));
         self.prepare_to_replace(key, now);
         let effect = store(&mut self.cache)?;
+        self.note_stored();
         self.emit_write(key, Cause::Command(event), effect, is_new, now);
         Ok(())
     }

@@ -2,19 +2,21 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use fulmar_engine::limits::{COMPRESSED_BYTES, DICTIONARIES_MAX, DICTIONARY_BYTES_MAX, PAGE_BYTES};
-use fulmar_engine::{Cache, Codebook, Dictionary, Time};
+use fulmar_engine::limits::{
+    COMPRESSED_BYTES, DICTIONARIES_MAX, DICTIONARY_BYTES_MAX, PAGE_BYTES, SHARES_MAX,
+};
+use fulmar_engine::{Cache, Codebook, Dictionary, ShareId, ShareSet, Time};
 
 use super::plan::{Plan, Quota};
+use super::pressure::{Pressure, Report, Room};
 use super::samples::Samples;
-use super::schedule::Schedule;
+use super::schedule::{Occasion, Reason, Schedule};
 use crate::{Account, Budget, Charge, Shard, ShardIndex};
 
-/// Memory gets short when less than this many percent would be free without compression, and stays so up to the second.
-const FREE_PERCENT: (usize, usize) = (20, 30);
-/// It is tight with less than this free for each shard, or this fraction of the limit.
-const TIGHT_BYTES: usize = 8 << 20;
-const TIGHT_DIVISOR: usize = 8;
+/// Up to its maximum, a share counts as able to double, or to get this much in each shard.
+const SCALE_BYTES_MIN: usize = 16 << 20;
+/// Lower limits are deferred until nothing has been left to compress for so many ticks, and at most for so many.
+const DEFERRED_TICKS: (u32, u32) = (3, 600);
 /// With fewer bytes of strings in a shard, the tables and the partly filled pages would take more than is saved.
 const WORTH_BYTES: usize = 2 << 20;
 /// What a shard seems to have if it compresses early.
@@ -40,34 +42,31 @@ struct State {
     reports: Vec<Report>,
     /// `None` if nothing is compressed.
     plan: Option<Arc<Plan>>,
-    /// `None` before the first lesson, and when that is to be forgotten.
-    schedule: Option<Schedule>,
-    is_learning: bool,
+    schedules: [Schedule; SHARES_MAX],
+    /// The share that a lesson is under way for.
+    learning: Option<(ShareId, Reason)>,
+    /// Its samples have turned out to shrink.
+    is_training: bool,
+    /// Shares take turns, beginning behind this index.
+    last_learnt: usize,
+    /// While lower limits are deferred: the ticks without work, and all.
+    deferred_ticks: Option<(u32, u32)>,
     /// All that a plan or an item may use.
     dictionaries: Vec<Weak<Dictionary>>,
     /// Those from before the last flush. A reply or a snapshot may still have them, but no plan.
     forgotten: Vec<Weak<Dictionary>>,
 }
 
-/// What a shard tells of itself, in bytes.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Report {
-    spare: usize,
-    evictable: usize,
-    values: u64,
-    saved: u64,
-    pub(super) written: u64,
-    pub(super) tried: [u64; 2],
-}
-
-/// What it hears in return.
+/// What a shard hears in return for its report.
 #[derive(Default)]
 pub(super) struct Outlook {
     pub(super) plan: Option<Arc<Plan>>,
-    pub(super) awaits_plan: bool,
-    pub(super) is_tight: bool,
-    pub(super) is_about_to_evict: bool,
-    pub(super) is_about_to_refuse: bool,
+    pub(super) pressures: [Pressure; SHARES_MAX],
+    /// The shares for which a lesson is worth waiting for, and whether its samples are known to shrink.
+    pub(super) awaited: Option<(ShareSet, bool)>,
+    /// Writes must ask whether to compress first. Otherwise one does after so many bytes.
+    pub(super) checks_writes: bool,
+    pub(super) unchecked_bytes: u64,
     /// Its part of the memory of dictionaries and codebooks.
     pub(super) shared_bytes: usize,
 }
@@ -75,25 +74,14 @@ pub(super) struct Outlook {
 /// Samples to learn from. A node has one at a time.
 pub struct Lesson {
     learner: Arc<Learner>,
+    share: ShareId,
     samples: Samples,
     charge: Charge,
 }
 
-impl Report {
-    pub(super) fn of(cache: &Cache) -> Self {
-        let stats = cache.stats();
-        Self {
-            spare: cache.spare_bytes(),
-            evictable: cache.evictable_bytes(),
-            values: stats.value_bytes,
-            saved: stats.saved_bytes,
-            written: cache.compressible_bytes_ever(),
-            tried: cache.tried_bytes_ever(),
-        }
-    }
-
-    pub(super) fn plain_bytes(&self) -> u64 {
-        self.values + self.saved
+impl Outlook {
+    pub(super) fn highest_pressure(&self) -> Pressure {
+        self.pressures.into_iter().max().unwrap_or_default()
     }
 }
 
@@ -127,6 +115,31 @@ impl Learner {
         self.state().dictionaries().count()
     }
 
+    /// To be called before a limit may be lowered. Items then get the time to shrink before they are evicted.
+    pub fn defer_shrinking(&self) {
+        let mut state = self.state();
+        let written = state
+            .reports
+            .iter()
+            .flat_map(|one| &one.shares)
+            .map(|(bytes, traffic)| traffic.written.min(*bytes as u64));
+        if !state.is_off && written.sum::<u64>() >= WORTH_BYTES as u64 {
+            state.deferred_ticks.get_or_insert_default().0 = 0;
+            self.budget.set_deferring(true);
+        }
+    }
+
+    /// Ends that time when it is of no more use. To be called once a tick.
+    pub fn tick(&self) {
+        let mut state = self.state();
+        if let Some((idle, all)) = state.deferred_ticks {
+            let has_work = state.learning.is_some() || state.reports.iter().any(|one| one.has_pass);
+            state.deferred_ticks = (idle < DEFERRED_TICKS.0 && all < DEFERRED_TICKS.1)
+                .then_some((if has_work { 0 } else { idle + 1 }, all + 1));
+        }
+        self.budget.set_deferring(state.deferred_ticks.is_some());
+    }
+
     pub(crate) fn is_exempt(&self, key: &[u8]) -> bool {
         self.exempt_prefixes
             .iter()
@@ -141,7 +154,7 @@ impl Learner {
     /// Drops the plan, and the result of a lesson that has begun.
     pub(super) fn forget(&self) {
         let mut state = self.state();
-        (state.is_short, state.plan, state.schedule) = (false, None, None);
+        (state.is_short, state.plan, state.schedules) = Default::default();
         state.forgotten = state.dictionaries.clone();
     }
 
@@ -149,90 +162,110 @@ impl Learner {
     pub(super) fn review(
         self: &Arc<Self>,
         shard: ShardIndex,
-        report: Report,
+        report: &Report,
         is_allowed: bool,
         now: Time,
     ) -> (Outlook, Option<Lesson>) {
-        let (mut state, limit, shards_count) = (
-            self.state(),
-            self.budget.limit(),
-            self.budget.shards_count(),
+        let (mut state, shares) = (self.state(), self.budget.shares());
+        state.reports[shard.index()] = *report;
+        let room = Room::new(&self.budget, &shares, &state.reports, shard.index());
+        let (is_on, is_early) = (
+            is_allowed && !state.is_off,
+            self.is_early && state.reports.iter().any(|one| one.values > 0),
         );
-        state.reports[shard.index()] = report;
-        let reports = state.reports.iter();
-        let is_early = self.is_early && reports.clone().any(|one| one.values > 0);
-        let free = reports
-            .clone()
-            .map(|one| one.spare)
-            .sum::<usize>()
-            .saturating_add_signed(self.budget.available());
-        let (saved, evictable) = reports.fold((0, 0), |sum, one| {
-            (sum.0 + one.saved, sum.1 + one.evictable)
-        });
-        let percent = if state.is_short {
-            FREE_PERCENT.1
-        } else {
-            FREE_PERCENT.0
-        };
-        let is_short =
-            |free: usize, limit: usize| (free as u64) < saved + (limit / 100 * percent) as u64;
-        let shares = self.budget.shares();
-        let has_short_share = shares.iter().any(|(id, share)| {
-            is_short(
-                share.bytes_max.saturating_sub(shares.usage().bytes_of(id)),
-                share.bytes_max,
-            )
-        });
-        state.is_short =
-            is_allowed && !state.is_off && (is_early || is_short(free, limit) || has_short_share);
-        let least_limit = shares
-            .iter()
-            .map(|(_, share)| share.bytes_max)
-            .fold(limit, usize::min)
-            .max(limit / 8);
+        state.is_short = is_on && (is_early || room.is_short(state.is_short));
         if !state.is_short {
-            (state.plan, state.schedule) = (None, None);
+            (state.plan, state.schedules) = Default::default();
         }
-
-        let lesson = state
-            .try_begin_lesson(
+        let mut pressures = [Pressure::None; SHARES_MAX];
+        for (id, _) in shares.iter().filter(|_| is_on) {
+            pressures[id.index()] = room.pressure_on(id, state.is_short);
+        }
+        let last = state.last_learnt;
+        let mut in_turn = shares
+            .iter()
+            .filter(|(id, _)| id.index() > last)
+            .chain(shares.iter().filter(|(id, _)| id.index() <= last));
+        let lesson = in_turn.find_map(|(id, share)| {
+            self.begin_lesson(
+                &mut state,
                 shard.index(),
-                if is_early {
-                    EARLY_BYTES
-                } else {
-                    least_limit / shards_count
-                } as u64,
+                (id, share.bytes_max, pressures[id.index()]),
                 now,
             )
-            .then(|| Lesson {
-                learner: Arc::clone(self),
-                samples: Samples::new(
-                    (limit / SAMPLES_DIVISOR).clamp(SAMPLES_BYTES.0, SAMPLES_BYTES.1),
-                    if is_early { 0 } else { WORTH_BYTES },
-                ),
-                charge: Charge::new(Account::Samples, &self.budget),
-            });
-        let tight_bytes = (TIGHT_BYTES * shards_count).min(limit / TIGHT_DIVISOR);
+        });
+
+        let awaited = state.awaited(report);
         let codebooks_bytes = state
             .plan
             .as_ref()
             .map_or(0, |plan| plan.codebooks().count() * Codebook::BYTES);
-        // A shard would evict before it gets what others have to spare.
-        let own_free = (report.spare * shards_count).saturating_add_signed(self.budget.available());
         let outlook = Outlook {
             plan: state.plan.clone(),
-            awaits_plan: state.is_learning && state.plan.is_none(),
-            is_tight: own_free < tight_bytes,
-            is_about_to_evict: own_free < tight_bytes / 4 * 3,
-            is_about_to_refuse: free + evictable < tight_bytes,
+            pressures,
+            awaited,
+            checks_writes: state.plan.is_some()
+                || awaited.is_some()
+                || pressures.contains(&Pressure::Refusing),
+            unchecked_bytes: if is_on {
+                room.unchecked_bytes()
+            } else {
+                u64::MAX
+            },
             shared_bytes: (codebooks_bytes
                 + state
                     .dictionaries()
                     .map(|one| one.bytes().len())
                     .sum::<usize>())
-                / shards_count,
+                / state.reports.len(),
         };
         (outlook, lesson)
+    }
+
+    fn begin_lesson(
+        self: &Arc<Self>,
+        state: &mut State,
+        shard: usize,
+        (share, bytes_max, pressure): (ShareId, usize, Pressure),
+        now: Time,
+    ) -> Option<Lesson> {
+        (state.is_short && state.learning.is_none()).then_some(())?;
+        let ((bytes, traffic), limit) = (
+            state.reports[shard].shares[share.index()],
+            self.budget.limit(),
+        );
+        let even_bytes = bytes_max.min(limit) / state.reports.len();
+        let scale_bytes = even_bytes.min(SCALE_BYTES_MIN.max(2 * bytes));
+        let (scale_bytes, worth_bytes) = match self.is_early {
+            true => (EARLY_BYTES, 0),
+            // A small share gains room that it has no other way to get.
+            false if bytes_max < limit => (scale_bytes, WORTH_BYTES.min(even_bytes / 4)),
+            false => (scale_bytes, WORTH_BYTES),
+        };
+        let occasion = Occasion {
+            shard,
+            traffic,
+            pressure,
+            bytes: (bytes as u64).min(state.reports[shard].values),
+            scale_bytes: scale_bytes as u64,
+            has_dictionary: state
+                .plan
+                .as_ref()
+                .is_some_and(|plan| plan.codebooks_of(share).next().is_some()),
+        };
+        let all = state.reports.iter().map(|one| one.shares[share.index()].1);
+        let reason = state.schedules[share.index()].due(occasion, all, now)?;
+        (state.learning, state.is_training, state.last_learnt) =
+            (Some((share, reason)), false, share.index());
+        Some(Lesson {
+            learner: Arc::clone(self),
+            share,
+            samples: Samples::new(
+                (limit / SAMPLES_DIVISOR).clamp(SAMPLES_BYTES.0, SAMPLES_BYTES.1),
+                worth_bytes,
+            ),
+            charge: Charge::new(Account::Samples, &self.budget),
+        })
     }
 
     fn quota(&self) -> Quota {
@@ -256,19 +289,26 @@ impl Learner {
 }
 
 impl State {
-    fn try_begin_lesson(&mut self, shard: usize, even_bytes: u64, now: Time) -> bool {
-        if !self.is_short || self.is_learning {
-            return false;
-        }
-        let value_bytes = self.reports[shard].plain_bytes();
-        self.is_learning = match &mut self.schedule {
-            Some(schedule) => schedule.is_due(&self.reports, shard, even_bytes, now),
-            None => {
-                self.schedule = Schedule::first(&self.reports, value_bytes, even_bytes, now);
-                self.schedule.is_some()
-            }
+    /// A share that has had no lesson yet also waits for the one before its own.
+    fn awaited(&self, report: &Report) -> Option<(ShareSet, bool)> {
+        let present = self.learning?;
+        let is_next = |id: ShareId| {
+            !self.schedules[id.index()].has_begun() && report.shares[id.index()].0 > WORTH_BYTES / 2
         };
-        self.is_learning
+        let shares: ShareSet = ShareId::all()
+            .filter(|&id| present == (id, Reason::NewValues) || is_next(id))
+            .collect();
+        (shares != ShareSet::EMPTY).then_some((shares, self.is_training))
+    }
+
+    /// True if it differs from the present one.
+    fn adopt(&mut self, plan: Plan) -> bool {
+        let differs = !plan.is_like(&self.plan.clone().unwrap_or_default());
+        if differs {
+            self.add(plan.codebooks().map(|one| one.dictionary()));
+            self.plan = Some(Arc::new(plan)).filter(|new| new.codebooks().next().is_some());
+        }
+        differs && self.plan.is_some()
     }
 
     fn dictionaries(&self) -> impl Iterator<Item = Arc<Dictionary>> {
@@ -287,12 +327,13 @@ impl State {
 impl Lesson {
     /// Draws some samples; false if it needs no more.
     pub(super) fn draw(&mut self, shard: &mut Shard, now: Time) -> bool {
-        let wants_more = self
-            .samples
-            .draw(&shard.cache, &mut shard.random, now, |key| {
-                !self.learner.is_exempt(key)
-            });
+        let wants_more =
+            self.samples
+                .draw((&shard.cache, self.share), &mut shard.random, now, |key| {
+                    !self.learner.is_exempt(key)
+                });
         if wants_more && self.samples.is_promising() && self.samples.bytes() > self.charge.bytes() {
+            self.learner.state().is_training = true;
             // Where nothing can be evicted, the reserve has the room.
             let budget = &self.learner.budget;
             let _ = budget.make_room(
@@ -305,16 +346,20 @@ impl Lesson {
         wants_more
     }
 
-    /// `None` if nothing would shrink, which ends all compression until the next lesson.
-    pub(super) fn if_promising(self) -> Option<Self> {
+    pub(super) fn is_promising(&self) -> bool {
+        self.samples.is_promising()
+    }
+
+    /// `None` if most would not shrink. Only the dictionaries that still have strings in the cache then go on.
+    pub(super) fn if_promising(self, cache: &Cache) -> Option<Self> {
         if !self.samples.is_promising() {
             let mut state = self.learner.state();
-            state.plan = None;
+            let plan = state.plan.clone().unwrap_or_default();
+            state.adopt(plan.pruned(self.share, |one| {
+                cache.dictionaries().any(|used| Arc::ptr_eq(one, used))
+            }));
             // Such a lesson is cheap, and nothing else would notice a change.
-            state
-                .schedule
-                .iter_mut()
-                .for_each(|schedule| schedule.note_result(true));
+            state.schedules[self.share.index()].note_result(true);
         }
         self.samples.is_promising().then_some(self)
     }
@@ -333,21 +378,18 @@ impl Lesson {
             state.dictionaries().filter(is_kept).collect(),
         );
         drop(state);
-        let new = old.revised(&self.samples, known, self.learner.quota());
+        let new = old.revised((self.share, &self.samples), known, self.learner.quota());
         let mut state = self.learner.state();
-        let Some(schedule) = &mut state.schedule else {
-            return;
-        };
-        schedule.note_result(!new.is_like(&old));
-        if !new.is_like(&old) {
-            state.add(new.codebooks().map(|one| one.dictionary()));
-            state.plan = Some(Arc::new(new)).filter(|new| new.codebooks().next().is_some());
+        // Otherwise it is to be forgotten.
+        if state.schedules[self.share.index()].has_begun() {
+            let has_changed = state.adopt(new);
+            state.schedules[self.share.index()].note_result(has_changed);
         }
     }
 }
 
 impl Drop for Lesson {
     fn drop(&mut self) {
-        self.learner.state().is_learning = false;
+        self.learner.state().learning = None;
     }
 }

@@ -1,26 +1,28 @@
 //! When a shard compresses, and with what. The engine does the work, and the shard's core gives it the time.
 //!
 //! ```text
-//! one shard's strings --> Samples --> Lesson, on another thread --> Plan --> Learner --> all shards
+//! a share's strings in one shard --> Samples --> Lesson, on another thread --> Plan --> Learner --> all shards
 //! ```
 
 mod learner;
 mod plan;
-mod rewrite;
+mod pressure;
 mod samples;
 mod schedule;
 #[cfg(test)]
 mod tests;
+mod writes;
 
 use std::sync::Arc;
 
 use fulmar_cluster::FormatLevel;
 use fulmar_engine::{Cache, Codebook, Effort, Guide, Key, ShareId, Shares, Time};
 
+use self::learner::Outlook;
 pub use self::learner::{Learner, Lesson};
-use self::learner::{Outlook, Report};
 use self::plan::Plan;
-use self::rewrite::Rewrite;
+use self::pressure::{Pressure, Report};
+pub(crate) use self::writes::WriteCheck;
 use crate::survey::Survey;
 use crate::{HotKey, Now, Shard, Writes};
 
@@ -44,7 +46,7 @@ pub enum Demand {
     Normal,
     /// A full sync waits for the room.
     Sync,
-    /// Writes would soon be refused, or would evict what fits compressed.
+    /// Writes or a lowered limit wait for it.
     Urgent,
 }
 
@@ -62,7 +64,19 @@ pub(crate) struct Compression {
     /// The engine's count at the last burst.
     written_bytes: u64,
     watched_until: Time,
-    rewrite: Rewrite,
+    /// A write has reviewed it, and its core has yet to look.
+    has_news: bool,
+}
+
+impl Compression {
+    #[inline]
+    fn has_burst(&self, cache: &Cache) -> bool {
+        cache.compressible_bytes_ever() >= self.written_bytes + BURST_BYTES
+    }
+
+    fn is_tight(&self) -> bool {
+        self.outlook.highest_pressure() >= Pressure::Evicting
+    }
 }
 
 struct ShardGuide<'a> {
@@ -96,35 +110,45 @@ impl Shard {
             hot_keys: Vec::new(),
             written_bytes: 0,
             watched_until: Time(0),
-            rewrite: Rewrite::default(),
+            has_news: false,
         }));
     }
 
     /// Whether much was written since [`compression_demand`](Self::compression_demand) was asked.
     #[inline]
     pub fn has_new_strings(&self) -> bool {
-        self.compression.as_ref().is_some_and(|own| {
-            self.cache.compressible_bytes_ever() >= own.written_bytes + BURST_BYTES
-        })
+        self.compression
+            .as_ref()
+            .is_some_and(|own| own.has_news || own.has_burst(&self.cache))
     }
 
     /// Reports to the learner, and takes its newest plan.
     pub fn compression_demand(&mut self, now: Now) -> Demand {
         self.review_compression(now.time);
+        self.compression
+            .iter_mut()
+            .for_each(|own| own.has_news = false);
         let Some(own) = &self.compression else {
             return Demand::None;
         };
         let (outlook, pass) = (&own.outlook, self.cache.pass_effort());
         let has_plain = own.lesson.is_some() || has_plain_strings(&self.cache);
-        let should_fit = own.rewrite.covers(own.written_bytes) || self.is_syncing(now);
+        let is_awaited = outlook.highest_pressure() == Pressure::Refusing
+            || own.lesson.is_some() && outlook.awaited.is_some()
+            || own.is_tight()
+                && self
+                    .budget
+                    .as_ref()
+                    .is_some_and(|budget| budget.is_deferring());
         match () {
             () if self.is_saving_plain() => Demand::None,
-            () if has_plain && outlook.is_about_to_refuse => Demand::Urgent,
-            () if has_plain && outlook.is_about_to_evict && should_fit => Demand::Urgent,
+            () if has_plain && is_awaited => Demand::Urgent,
             () if (has_plain || pass.is_some()) && self.holds_back_syncs(now) => Demand::Sync,
             () if has_plain => Demand::Normal,
             () if pass.is_some() => Demand::Polish,
-            () if outlook.awaits_plan || outlook.plan.is_some() && now.time < own.watched_until => {
+            () if outlook.awaited.is_some()
+                || outlook.plan.is_some() && now.time < own.watched_until =>
+            {
                 Demand::Watch
             }
             () => Demand::None,
@@ -136,8 +160,8 @@ impl Shard {
         self.is_syncing(now)
             && !self.is_saving_plain()
             && self.compression.as_ref().is_some_and(|own| {
-                own.outlook.is_tight
-                    && (own.outlook.awaits_plan
+                own.is_tight()
+                    && (own.outlook.awaited.is_some()
                         || self.cache.queued_bytes() > QUEUED_BYTES_MAX
                         || self.cache.pass_effort().is_some())
             })
@@ -157,10 +181,7 @@ impl Shard {
 
     /// The most effort with which it keeps up.
     pub fn affordable_effort(&self) -> Effort {
-        let is_tight = self
-            .compression
-            .as_ref()
-            .is_some_and(|own| own.outlook.is_tight);
+        let is_tight = self.compression.as_ref().is_some_and(|own| own.is_tight());
         match self.cache.queued_bytes() > QUEUED_BYTES_MAX
             || is_tight && self.cache.pass_effort() == Some(Effort::Fast)
         {
@@ -183,8 +204,18 @@ impl Shard {
                     return None;
                 }
             }
-            return lesson.if_promising();
+            return lesson.if_promising(&self.cache);
         }
+        self.compress_while(effort, &mut |_| has_time());
+        None
+    }
+
+    /// Takes a step, and more while there are any and it `goes_on`.
+    fn compress_while(
+        &mut self,
+        effort: Effort,
+        goes_on: &mut dyn FnMut(&Cache) -> bool,
+    ) -> Option<()> {
         let _reserve = self.budget.clone().and_then(|budget| {
             budget.collect_unused(self);
             budget
@@ -204,8 +235,8 @@ impl Shard {
                     .cache
                     .pass_effort()
                     .is_some_and(|least| least <= effort);
-            if !has_more || !has_time() {
-                return None;
+            if !has_more || !goes_on(&self.cache) {
+                return Some(());
             }
         }
     }
@@ -222,7 +253,12 @@ impl Shard {
         {
             self.forget_dictionaries();
         }
-        let (has_new_strings, index) = (self.has_new_strings(), self.index());
+        let (has_new_strings, index) = (
+            self.compression
+                .as_ref()
+                .is_some_and(|own| own.has_burst(&self.cache)),
+            self.index(),
+        );
         // An older release could neither hold as much, nor read the snapshot.
         let is_allowed = self
             .replication()
@@ -239,23 +275,18 @@ impl Shard {
                 (self.cache.compressible_bytes_ever(), Time(now.0 + WATCH_MS));
         }
         let report = Report::of(&self.cache);
-        let (outlook, lesson) = own.learner.review(index, report, is_allowed, now);
+        let (outlook, lesson) = own.learner.review(index, &report, is_allowed, now);
         if outlook.plan.as_ref().map(Arc::as_ptr) != own.outlook.plan.as_ref().map(Arc::as_ptr) {
             match outlook.plan {
                 Some(_) => self.cache.begin_compressing(),
                 None => self.cache.end_compressing(),
             }
         }
-        own.rewrite
-            .note_evictions(self.cache.victims_count(), report.written);
-        if !has_plain_strings(&self.cache) {
-            let has_room = outlook.plan.is_some() && !outlook.is_tight;
-            own.rewrite
-                .note_rest(has_room, report.written, report.plain_bytes());
-        }
+        let (checks_writes, unchecked_bytes) = (outlook.checks_writes, outlook.unchecked_bytes);
         self.cache.set_dictionary_bytes(outlook.shared_bytes);
         own.lesson = own.lesson.take().or(lesson);
         (own.outlook, own.reviewed_at) = (outlook, Some(now));
+        self.check_writes(checks_writes, unchecked_bytes.max(BURST_BYTES));
     }
 
     /// Reading a plain string is cheaper.

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use fulmar_engine::limits::DICTIONARIES_MAX;
 use fulmar_engine::{Codebook, Compressor, Dictionary, Effort, ShareId};
 
 use super::samples::Samples;
@@ -48,7 +49,7 @@ impl Group {
 /// `None`: the strings are left alone.
 type Choice = Option<Arc<Codebook>>;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Plan {
     groups: BTreeMap<Group, Choice>,
     /// A dictionary has pieces of values, so no two shares use the same.
@@ -75,7 +76,7 @@ impl Plan {
         self.groups.values().chain(self.rest.values())
     }
 
-    fn codebooks_of(&self, share: ShareId) -> impl Iterator<Item = &Arc<Codebook>> {
+    pub(super) fn codebooks_of(&self, share: ShareId) -> impl Iterator<Item = &Arc<Codebook>> {
         self.groups
             .range(Group(share, 0)..=Group(share, u32::MAX))
             .map(|(_, choice)| choice)
@@ -103,10 +104,21 @@ impl Plan {
             && self.choices().map(address).eq(other.choices().map(address))
     }
 
-    /// The plan for strings like these samples. `known` are all dictionaries in use.
+    /// The same without those of a share's dictionaries that are not `in_use`.
+    pub(super) fn pruned(&self, share: ShareId, in_use: impl Fn(&Arc<Dictionary>) -> bool) -> Self {
+        let stays = |of: ShareId, choice: &Choice| {
+            of != share || choice.as_ref().is_some_and(|one| in_use(one.dictionary()))
+        };
+        let mut plan = self.clone();
+        plan.groups.retain(|group, choice| stays(group.0, choice));
+        plan.rest.retain(|&of, choice| stays(of, choice));
+        plan
+    }
+
+    /// The plan for a share whose strings are like these samples. `known` are all dictionaries in use.
     pub(super) fn revised(
         &self,
-        samples: &Samples,
+        (share, samples): (ShareId, &Samples),
         known: Vec<Arc<Dictionary>>,
         quota: Quota,
     ) -> Self {
@@ -120,7 +132,14 @@ impl Plan {
             Reverse(bytes_of(samples) << u8::from(self.groups.contains_key(group)))
         });
 
-        let new_max = quota.dictionaries_max.saturating_sub(known.len());
+        // Whatever the others have taken, a share gets one.
+        let is_first = self.codebooks_of(share).next().is_none()
+            && known.len() < DICTIONARIES_MAX
+            && !quota.has_one_share;
+        let new_max = quota
+            .dictionaries_max
+            .saturating_sub(known.len())
+            .max(is_first.into());
         let mut judge = Judge {
             old: self,
             known,
@@ -128,34 +147,26 @@ impl Plan {
             new_max,
             compressor: Compressor::default(),
         };
-        let (mut groups, mut rest) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        let (mut plan, mut rest) = (self.pruned(share, |_| false), Vec::new());
         for (group, samples) in by_size {
-            let rest = rest.entry(group.0).or_default();
-            let has_room = groups.len() < quota.groups_max;
+            let has_room = plan.groups.len() < quota.groups_max;
             match self.groups.get(&group) {
                 old if has_room && bytes_of(&samples) >= GROUP_BYTES_MIN => {
-                    _ = groups.insert(
-                        group,
-                        judge.choose(group.0, &samples, old.cloned().flatten()),
-                    );
+                    _ = plan
+                        .groups
+                        .insert(group, judge.choose(share, &samples, old.cloned().flatten()));
                 }
-                Some(old) if has_room => _ = groups.insert(group, old.clone()),
+                Some(old) if has_room => _ = plan.groups.insert(group, old.clone()),
                 _ => rest.extend(samples),
             }
         }
-        let mut plan = Self {
-            groups,
-            rest: BTreeMap::new(),
+        let old = self.rest.get(&share).cloned().flatten();
+        let choice = match bytes_of(&rest) {
+            REST_BYTES_MIN.. => judge.choose(share, &rest, old),
+            1.. if old.is_some() => old,
+            _ => plan.codebooks_of(share).next().cloned(),
         };
-        for (share, samples) in rest {
-            let old = self.rest.get(&share).cloned().flatten();
-            let choice = match bytes_of(&samples) {
-                REST_BYTES_MIN.. => judge.choose(share, &samples, old),
-                1.. if old.is_some() => old,
-                _ => plan.codebooks_of(share).next().cloned(),
-            };
-            plan.rest.extend(choice.map(|choice| (share, Some(choice))));
-        }
+        plan.rest.extend(choice.map(|choice| (share, Some(choice))));
         plan
     }
 }

@@ -1,8 +1,9 @@
-//! A fair sample of a shard's strings. It is drawn from memory, so writes pay nothing for it.
+//! A fair sample of one share's strings in a shard. It is drawn from memory, so writes pay nothing for it.
 
 use std::collections::BTreeSet;
 
-use fulmar_engine::{Cache, Time, shrinks_to};
+use fulmar_engine::limits::PAGE_BYTES;
+use fulmar_engine::{Cache, ShareId, Time, shrinks_to};
 
 use super::plan::Group;
 use crate::Random;
@@ -19,6 +20,8 @@ const FAIR_BYTES: usize = 512;
 
 #[derive(Default)]
 pub(super) struct Samples {
+    /// Those of the share when the first sample was drawn.
+    pages: Vec<u32>,
     bytes: Vec<u8>,
     lengths: Vec<(Group, usize)>,
     /// The hashes of their keys. A string that is drawn twice would seem to shrink.
@@ -46,31 +49,42 @@ impl Samples {
     /// Takes a step; false at the end.
     pub(super) fn draw(
         &mut self,
-        cache: &Cache,
+        (cache, share): (&Cache, ShareId),
         random: &mut Random,
         now: Time,
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> bool {
+        if self.pages.is_empty() {
+            self.pages = cache.pages_of(share);
+        }
+        if self.pages.is_empty() {
+            return false;
+        }
         for _ in 0..DRAWS_PER_STEP {
             self.draws_count += 1;
             let drawn = cache
-                .sample_memory(random.next(), now)
+                .sample_page(
+                    self.pages[random.below(self.pages.len())],
+                    random.next(),
+                    now,
+                )
                 .inspect(|_| self.items_count += 1);
-            let Some((database, item)) =
-                drawn.filter(|(_, item)| item.is_compressible() && is_wanted(item.key()))
-            else {
+            let Some((_, item)) = drawn.filter(|(database, item)| {
+                item.is_compressible()
+                    && cache.shares().of_key(*database, item.key()) == share
+                    && is_wanted(item.key())
+            }) else {
                 continue;
             };
-            self.estimates += cache.sampled_bytes() / cache.bytes_of(&item) * item.value().len();
+            self.estimates +=
+                self.pages.len() * PAGE_BYTES / cache.bytes_of(&item) * item.value().len();
             if random.below(cache.bytes_of(&item)) < FAIR_BYTES
                 && self.seen.insert(cache.hasher().hash(item.key()))
             {
                 self.bytes.reserve(item.value().len());
                 item.value().copy_to(&mut self.bytes);
-                self.lengths.push((
-                    Group::of(cache.shares().of_key(database, item.key()), item.key()),
-                    item.value().len(),
-                ));
+                self.lengths
+                    .push((Group::of(share, item.key()), item.value().len()));
             }
         }
         let len = self.bytes.len();
@@ -80,9 +94,11 @@ impl Samples {
                     && shrinks_to(&self.bytes, len - len / PROBE_DIVISOR),
             );
         }
-        // A small shard may have fewer strings than are wanted.
-        let has_more =
-            self.draws_count < DRAWS_MAX && self.items_count < PROBE_ITEMS_MAX + 8 * cache.len();
+        // A small share may have fewer strings than are wanted.
+        let has_more = self.draws_count < DRAWS_MAX
+            && self.items_count
+                < PROBE_ITEMS_MAX
+                    + (8 * cache.len()).min(self.pages.len() * PAGE_BYTES / FAIR_BYTES * 4);
         has_more
             && self
                 .shrinks

@@ -1,67 +1,95 @@
-//! When to learn again: soon while lessons improve the plan or the values change, and otherwise ever more rarely.
+//! When to learn for a share again: soon while lessons improve the plan or the values change, and otherwise ever more rarely.
 
-use fulmar_engine::Time;
+use fulmar_engine::{Time, Traffic};
 
-use super::learner::Report;
+use super::pressure::Pressure;
 
-/// The first lesson is drawn from a shard whose values take this fraction of an even share of the memory.
+/// The first lesson is drawn from a shard in which the share has this fraction of its [scale](Occasion::scale_bytes).
 const FIRST_DIVISOR: u64 = 16;
-/// A period ends after so many milliseconds, if this fraction of the memory was written in it.
-const PERIODS: [(u64, u64); 2] = [(250, 4), (5_000, 32)];
+/// From this pressure on, a period ends after so many milliseconds, if this fraction of the scale was written in it.
+const PERIODS: [(Pressure, u64, u64); 4] = [
+    (Pressure::Short, 250, 4),
+    (Pressure::Short, 5_000, 32),
+    (Pressure::Evicting, 0, 8),
+    (Pressure::Refusing, 0, 32),
+];
 /// The values have changed if a period's ratio differs by this factor.
 const DRIFT_FACTOR: f64 = 1.2;
 /// Each lesson without a result makes the pause this many times longer, within these bounds.
 const PAUSE_FACTOR: u64 = 4;
 const PAUSE_MS: (u64, u64) = (2_000, 120_000);
 
+/// What a shard knows of a share when it might draw a lesson.
+#[derive(Clone, Copy)]
+pub(super) struct Occasion {
+    pub(super) shard: usize,
+    pub(super) traffic: Traffic,
+    pub(super) pressure: Pressure,
+    /// Its memory in that shard, and about what that can become.
+    pub(super) bytes: u64,
+    pub(super) scale_bytes: u64,
+    pub(super) has_dictionary: bool,
+}
+
+/// Why a lesson begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reason {
+    Routine,
+    /// It is likely to make much room, so it is worth waiting for.
+    NewValues,
+}
+
+#[derive(Default)]
 pub(super) struct Schedule {
-    /// When the present period began, and the shards' reports then.
-    period: (Time, Vec<Report>),
+    /// When the present period began, and the traffic in each shard until then.
+    period: Option<(Time, Vec<Traffic>)>,
     /// When the last lesson began, and the ratio of the period before it.
-    lesson: (Time, f64),
+    lesson: (u64, f64),
     pause_ms: u64,
 }
 
 impl Schedule {
-    /// `None` if a shard with these values is too empty for the first lesson.
-    pub(super) fn first(
-        reports: &[Report],
-        value_bytes: u64,
-        even_bytes: u64,
-        now: Time,
-    ) -> Option<Self> {
-        (value_bytes > even_bytes / FIRST_DIVISOR).then(|| Self {
-            period: (now, reports.to_vec()),
-            lesson: (now, 1.0),
-            pause_ms: 0,
-        })
+    pub(super) fn has_begun(&self) -> bool {
+        self.period.is_some()
     }
 
-    /// Whether a shard is to draw a lesson now.
-    pub(super) fn is_due(
+    /// Whether a shard is to draw a lesson now. `all` has the traffic of each shard.
+    pub(super) fn due(
         &mut self,
-        reports: &[Report],
-        shard: usize,
-        even_bytes: u64,
+        at: Occasion,
+        all: impl Iterator<Item = Traffic>,
         now: Time,
-    ) -> bool {
-        let (began, old, new) = (self.period.0, self.period.1[shard], reports[shard]);
-        if !PERIODS.iter().any(|&(ms, divisor)| {
-            now.0 >= began.0 + ms && new.written - old.written > even_bytes / divisor
-        }) {
-            return false;
-        }
-        self.period = (now, reports.to_vec());
+    ) -> Option<Reason> {
+        let Some((began, traffic)) = &self.period else {
+            (at.bytes > at.scale_bytes / FIRST_DIVISOR).then_some(())?;
+            (self.period, self.lesson) = (Some((now, all.collect())), (now.0, 1.0));
+            return Some(Reason::NewValues);
+        };
+        let (old, new) = (traffic[at.shard], at.traffic);
+        let is_over = |&(pressure, ms, divisor): &(Pressure, u64, u64)| {
+            at.pressure >= pressure
+                && now.0 >= began.0 + ms
+                && new.written - old.written > at.scale_bytes / divisor
+        };
+        PERIODS.iter().any(is_over).then_some(())?;
+        self.period = Some((now, all.collect()));
         let [before, after] = [0, 1].map(|place| (1 + new.tried[place] - old.tried[place]) as f64);
         let (ratio, (learnt_at, old_ratio)) = (before / after, self.lesson);
         if ratio.max(old_ratio) > DRIFT_FACTOR * ratio.min(old_ratio) {
             self.pause_ms = 0;
         }
-        let is_due = now.0 >= learnt_at.0 + self.pause_ms;
-        if is_due {
-            self.lesson = (now, ratio);
-        }
-        is_due
+        (now.0 >= learnt_at + self.pause_ms).then_some(())?;
+        self.lesson = (now.0, ratio);
+        let are_new = old_ratio > DRIFT_FACTOR * ratio
+            || self.pause_ms == 0
+                && (!at.has_dictionary
+                    || ratio < DRIFT_FACTOR
+                    || at.pressure == Pressure::Refusing);
+        Some(if are_new {
+            Reason::NewValues
+        } else {
+            Reason::Routine
+        })
     }
 
     pub(super) fn note_result(&mut self, has_changed_plan: bool) {

@@ -110,7 +110,9 @@ impl Balancer {
                 );
                 cache.observe_used_in_all(in_all);
                 self.budget.observe(place, cache);
-                self.shares.visit(place, cache);
+                if !self.budget.is_deferring() {
+                    self.shares.visit(place, cache);
+                }
                 self.common_bytes[place] = cache.common_bytes();
                 if has_unused(cache) && self.allotments.len() > 1 {
                     self.budget.note_unused();

@@ -39,12 +39,18 @@ use self::shares::Division;
 pub use self::transit::Transit;
 use self::transit::Turn;
 
+/// What stays available while a lower limit is deferred, for samples and dictionaries.
+const WORKING_BYTES: isize = 6 << 20;
+
 /// The memory of a node.
 #[derive(Debug)]
 pub struct Budget {
     limit: AtomicUsize,
     /// Negative while buffers are overdrawn, or after the limit was lowered.
     free: AtomicIsize,
+    /// Lower limits don't hold yet, and what `free` will lose when they do.
+    is_deferring: AtomicBool,
+    deferred: AtomicUsize,
     accounts: [AtomicUsize; Account::ALL.len()],
     /// What long commands, replies and messages take on their way, in buffers or in shards.
     in_transit: AtomicUsize,
@@ -79,6 +85,8 @@ impl Budget {
         Arc::new(Self {
             limit: AtomicUsize::new(limit),
             free: AtomicIsize::new(limit.cast_signed()),
+            is_deferring: AtomicBool::new(false),
+            deferred: AtomicUsize::new(0),
             accounts: Default::default(),
             turn: Mutex::default(),
             starving_at: AtomicU64::new(0),
@@ -111,8 +119,32 @@ impl Budget {
     /// More memory can be used at once. With less, room has to be made.
     pub fn set_limit(&self, bytes: usize) {
         let before = self.limit.swap(bytes, Relaxed);
-        self.free
-            .fetch_add(bytes.cast_signed() - before.cast_signed(), Relaxed);
+        let change = bytes.cast_signed() - (before + self.deferred.swap(0, Relaxed)).cast_signed();
+        let deferred = match self.is_deferring() {
+            true => (WORKING_BYTES - self.available() - change)
+                .min(-change)
+                .max(0),
+            false => 0,
+        };
+        self.deferred.fetch_add(deferred.unsigned_abs(), Relaxed);
+        self.free.fetch_add(change + deferred, Relaxed);
+    }
+
+    /// While this is on, nothing is evicted for a lower limit of the node or of a share.
+    pub(crate) fn set_deferring(&self, is_on: bool) {
+        self.is_deferring.store(is_on, Relaxed);
+        if !is_on {
+            self.free
+                .fetch_sub(self.deferred.swap(0, Relaxed).cast_signed(), Relaxed);
+        }
+    }
+
+    pub(crate) fn is_deferring(&self) -> bool {
+        self.is_deferring.load(Relaxed)
+    }
+
+    pub(crate) fn deferred_bytes(&self) -> usize {
+        self.deferred.load(Relaxed)
     }
 
     /// Whether the node's own policy keeps some items.

@@ -46,7 +46,7 @@ impl Shard {
         let may_write = self.can_serve(range.index(), Access::Write)
             && self.reservations.owner(range.index()).is_none()
             && !self.consumers.locks.has_range(range)
-            && !self.batch_awaits_flash()
+            && !self.batch_awaits_room(now)
             && !is_held_back(range);
         let last_seq = |shard: &Self| {
             shard

@@ -179,7 +179,7 @@ impl Reader {
         let is_busy = |&index: &ShardIndex| {
             let mut tokens = dispatcher.tokens();
             if dispatcher.take_for_chore(index, &mut tokens) {
-                if tokens.shard(index).batch_awaits_flash() {
+                if tokens.shard(index).batch_awaits_room(now) {
                     return true;
                 }
                 process.budget.settle(&mut tokens);

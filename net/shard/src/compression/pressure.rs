@@ -1,0 +1,141 @@
+//! How badly a node and its shares need the room that compression makes.
+
+use fulmar_engine::limits::SHARES_MAX;
+use fulmar_engine::{Cache, Effort, ShareId, ShareSet, Shares, Traffic};
+
+use crate::Budget;
+
+/// Memory gets short when less than this many percent would be free without compression, and stays so up to the second.
+const FREE_PERCENT: (usize, usize) = (20, 30);
+/// It is tight with less than this free for each shard, or this fraction of the limit.
+const TIGHT_BYTES: usize = 8 << 20;
+const TIGHT_DIVISOR: usize = 5;
+/// Between two reviews the shards may be written this fraction of the lowest limit.
+const UNCHECKED_DIVISOR: usize = 64;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Pressure {
+    #[default]
+    None,
+    /// Strings are compressed, as time allows.
+    Short,
+    /// The next writes would evict, so they compress first.
+    Evicting,
+    /// Or they would be refused.
+    Refusing,
+}
+
+/// What a shard tells of itself, in bytes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Report {
+    spare: usize,
+    evictable: usize,
+    saved: u64,
+    pub(super) values: u64,
+    pub(super) has_pass: bool,
+    /// The memory and the traffic of each share.
+    pub(super) shares: [(usize, Traffic); SHARES_MAX],
+}
+
+impl Report {
+    pub(super) fn of(cache: &Cache) -> Self {
+        let mut report = Self {
+            spare: cache.spare_bytes(),
+            evictable: cache.evictable_bytes(),
+            saved: cache.saved_bytes(),
+            values: cache.stats().value_bytes,
+            has_pass: cache.pass_effort() == Some(Effort::Fast),
+            shares: Default::default(),
+        };
+        for (id, _) in cache.shares().iter() {
+            report.shares[id.index()] = (cache.page_bytes_of(id), cache.traffic_of(id));
+        }
+        report
+    }
+}
+
+/// The free memory of a node, as one shard sees it.
+pub(super) struct Room<'a> {
+    budget: &'a Budget,
+    shares: &'a Shares,
+    free: usize,
+    /// As if all had as little to spare as this one, which would evict before it gets theirs.
+    own_free: usize,
+    evictable: usize,
+    saved: u64,
+}
+
+impl<'a> Room<'a> {
+    pub(super) fn new(
+        budget: &'a Budget,
+        shares: &'a Shares,
+        reports: &[Report],
+        shard: usize,
+    ) -> Self {
+        let available = budget.available() - budget.deferred_bytes().cast_signed();
+        Self {
+            budget,
+            shares,
+            free: reports
+                .iter()
+                .map(|one| one.spare)
+                .sum::<usize>()
+                .saturating_add_signed(available),
+            own_free: (reports[shard].spare * reports.len()).saturating_add_signed(available),
+            evictable: reports.iter().map(|one| one.evictable).sum(),
+            saved: reports.iter().map(|one| one.saved).sum(),
+        }
+    }
+
+    /// Whether the node or any share is short of memory.
+    pub(super) fn is_short(&self, was_short: bool) -> bool {
+        let percent = if was_short {
+            FREE_PERCENT.1
+        } else {
+            FREE_PERCENT.0
+        };
+        let is_short =
+            |free: usize, limit: usize| (free as u64) < self.saved + (limit / 100 * percent) as u64;
+        is_short(self.free, self.budget.limit())
+            || self
+                .shares
+                .iter()
+                .any(|(id, share)| is_short(self.free_of(id), share.bytes_max))
+    }
+
+    pub(super) fn pressure_on(&self, share: ShareId, is_short: bool) -> Pressure {
+        if !is_short {
+            return Pressure::None;
+        }
+        let tight_bytes = self.tight_bytes(self.budget.limit());
+        let is_share_tight = self.free_of(share) < self.tight_bytes(self.shares[share].bytes_max);
+        if self.budget.may_refuse(ShareSet::EMPTY.with(share))
+            && (is_share_tight || self.free + self.evictable < tight_bytes)
+        {
+            Pressure::Refusing
+        } else if is_share_tight || self.own_free < tight_bytes {
+            Pressure::Evicting
+        } else {
+            Pressure::Short
+        }
+    }
+
+    pub(super) fn unchecked_bytes(&self) -> u64 {
+        let lowest = self
+            .shares
+            .iter()
+            .map(|(_, share)| share.bytes_max)
+            .fold(self.budget.limit(), usize::min);
+        (lowest / UNCHECKED_DIVISOR / self.budget.shards_count()).min(TIGHT_BYTES) as u64
+    }
+
+    fn free_of(&self, share: ShareId) -> usize {
+        self.shares[share]
+            .bytes_max
+            .saturating_sub(self.shares.usage().bytes_of(share))
+    }
+
+    fn tight_bytes(&self, limit: usize) -> usize {
+        (TIGHT_BYTES * self.budget.shards_count()).min(limit / TIGHT_DIVISOR)
+    }
+}
