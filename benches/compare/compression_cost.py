@@ -1,6 +1,6 @@
 """Compression beside Valkey and beside `--compression off`: items, hits, the CPU of a GET, and writes at full speed.
 
-    compression_cost.py target/release/fulmar FILE... [--parts items,change,reads,writes]
+    compression_cost.py target/release/fulmar FILE... [--parts items,change,reads,writes,pipe]
 
 Each FILE has a value on each line; there should be tens of thousands. Servers run on CPU 0 and clients on CPU 1.
 """
@@ -164,8 +164,28 @@ def writes(file: pathlib.Path, options: argparse.Namespace) -> None:
         print(f"{file.name}: SET {shape}: throughput {rate:.2f}x, p99.9 {tail:.2f}x, items {count:.2f}x of off")
 
 
+def pipe(file: pathlib.Path, options: argparse.Namespace) -> None:
+    """Seven times the memory through `redis-cli --pipe`, beside a slow fill."""
+    values, count = read(file, options)
+    with serving("auto", options) as subject:
+        subject.write(values, range(7 * count))
+        slow_count = subject.count()
+    with tempfile.NamedTemporaryFile() as commands:
+        for key, value in zip((b"item:%d" % number for number in range(7 * count)), itertools.cycle(values)):
+            commands.write(b"*3\r\n$3\r\nSET\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(key), key, len(value), value))
+        runs: dict[str, list[tuple[int, float]]] = {"auto": [], "off": [], "valkey": []}
+        for kind in list(runs) * options.rounds:
+            with serving(kind, options) as subject:
+                commands.seek(0)
+                subprocess.run(["redis-cli", "-p", str(subject.port), "--pipe"], stdin=commands, stdout=subprocess.DEVNULL, check=True)
+                runs[kind].append((subject.count(), subject.cpu_seconds() * 1e6 / (7 * count)))
+    (kept, own_us), (_, off_us), (_, peer_us) = (map(statistics.median, zip(*some, strict=True)) for some in runs.values())
+    print(f"{file.name}: --pipe leaves {kept / slow_count:.1%} of a slow fill's items; a SET takes {own_us:.2f} us,",
+          f"{own_us / peer_us:.2f}x of Valkey's and {own_us / off_us:.2f}x of off")
+
+
 def main() -> None:
-    parts = {part.__name__: part for part in (items, change, reads, writes)}
+    parts = {part.__name__: part for part in (items, change, reads, writes, pipe)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=pathlib.Path)
     parser.add_argument("files", type=pathlib.Path, nargs="+")

@@ -59,7 +59,7 @@ class Subject:
     def command(self) -> str:
         mib, file_mib = self.options.mib, self.options.mib * self.options.file_factor
         if self.kind == "extstore":
-            return f"{peers.binary('memcached')} -u root -l 127.0.0.1 -p {self.port} -t 1 -m {mib} -o ext_path={self.folder}/file:{file_mib}M,{EXTSTORE}"
+            return f"{peers.binary('memcached')} -u root -l 127.0.0.1 -p {self.port} -t 1 -m {mib} -o ext_page_size={min(64, file_mib // 64)},ext_path={self.folder}/file:{file_mib}M,{EXTSTORE}"
         flash = f"--flash-dir {self.folder} --flash-size {file_mib}MiB --snapshot-dir {self.folder}" * (self.kind == "flash")
         return f"{self.options.binary} serve --shards 1 --http-port 0 --port {self.resp_port} --memcached-port {self.port} --max-memory {mib}MiB {flash}"
 
@@ -70,10 +70,16 @@ class Subject:
                                stderr=subprocess.DEVNULL) as process):
             try:
                 self.pid = process.pid
+                while process.poll() is None and not self.is_listening():
+                    time.sleep(0.1)
                 time.sleep(3)
                 yield
             finally:
                 process.terminate()
+
+    def is_listening(self) -> bool:
+        with socket.socket() as link:
+            return link.connect_ex(("127.0.0.1", self.port)) == 0
 
     def figure(self, file: str, name: str) -> int:
         return int(pathlib.Path(f"/proc/{self.pid}/{file}").read_text().split(f"\n{name}:")[1].split()[0])
