@@ -7,7 +7,7 @@ import tempfile
 
 from checks import check
 from cluster import Cluster
-from compressed.values import FILLING, MEMORY, ONCE, info, overfill, require_all, wait_for_compression, write
+from compressed.values import FILLING, MEMORY, ONCE, info, require_all, wait_for_compression, write
 from harness import require
 from keeping.data import loaded
 from resp import Connection
@@ -22,7 +22,7 @@ def through_a_restart(context):
         flags, file = {**MEMORY, "eviction": "noeviction", "snapshot_dir": folder}, pathlib.Path(folder, "cache.snapshot")
         with context.serve(**flags) as server, loaded(server.port) as link:
             require(link.ok("SAVE") and file.read_bytes()[8] == 1, "release 0.2 could not load a snapshot without compression")
-            overfill(link, COUNT)
+            write(link, "one", range(COUNT))
         require(file.stat().st_size < 24 << 20, "the file is not compressed")
         with context.serve(**flags, shards=1) as server, loaded(server.port) as link:
             require_all(link, "one", range(COUNT))
@@ -49,7 +49,7 @@ def format_2_is_loaded_unless_damaged(context):
 @check(timeout=150, **ONCE)
 def an_import_and_a_rewrite_lose_nothing(context):
     with tempfile.TemporaryDirectory() as folder, context.serve(**MEMORY, eviction="noeviction", snapshot_dir=folder) as server, loaded(server.port) as link:
-        overfill(link, COUNT)
+        write(link, "one", range(COUNT))
         link.ok("SAVE")
         file = shutil.copy(f"{folder}/cache.snapshot", f"{folder}/copy.snapshot")
         link.ok("FLUSHALL")
@@ -63,7 +63,7 @@ def an_import_and_a_rewrite_lose_nothing(context):
 def fill_new_node(context, **flags):
     with Cluster(context, 1, **MEMORY, **flags) as cluster:
         with cluster.nodes[0].connect(60) as link:
-            overfill(link, COUNT)
+            write(link, "one", range(COUNT))
         cluster.make_node().start()
         cluster.wait_ready(90, owners=1 if "layout" in flags else 2, copies=2)
         cluster.verify()

@@ -4,7 +4,7 @@ import urllib.request
 
 import random_commands
 from checks import check
-from compressed.values import FILLING, MEMORY, ONCE, info, overfill, value, wait_for_compression, write
+from compressed.values import FILLING, MEMORY, ONCE, info, value, wait_for_compression, write
 from harness import free_port, require, status_field, wait_until
 from keeping.data import frames, send_all
 from pymemcache.client.base import Client
@@ -78,7 +78,7 @@ def a_reply_of_twice_the_memory(context):
     """Its values are decompressed as they are sent, even if they were flushed meanwhile."""
     count = 64_000
     with context.serve(**MEMORY) as server, Connection(server.port, 60) as link:
-        overfill(link, count)
+        write(link, "one", range(count))
         link.send(encode("MULTI") + encode("MGET", *(f"page:{number}" for number in range(count))) + encode("FLUSHALL") + encode("EXEC"))
         require([link.reply() for _ in range(4)][3][0] == [value("one", number) for number in range(count)], "values are missing")
         require(status_field(server.pid, "VmHWM") < (48 << 20) + server.base_bytes, "memory above the limit")

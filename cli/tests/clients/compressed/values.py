@@ -39,13 +39,6 @@ def wait_for_compression(link, ratio=3):
     wait_until(lambda: info(link, "compression_ratio") >= ratio, 40, "the values are compressed")
 
 
-def overfill(link, count):
-    """Writes more than would fit plain, and leaves the server the time to compress."""
-    for start in range(0, count, 1_000):
-        wait_until(lambda: info(link, "used_memory") < 0.82 * info(link, "maxmemory"), 40, "there is room")
-        write(link, "one", range(start, start + 1_000))
-
-
 def require_all(link, kind, numbers, prefix="page"):
     replies = frames(link, (("GET", f"{prefix}:{number}") for number in numbers))
     wrong = [(number, reply[:20]) for number, reply in zip(numbers, replies, strict=True) if reply != bulk(value(kind, number))]

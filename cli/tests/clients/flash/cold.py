@@ -5,7 +5,6 @@ import pathlib
 import random
 import tempfile
 
-from cluster import fields
 from compressed.values import ONCE, info
 from harness import require, wait_until
 from keeping.data import frames, send_all
@@ -30,20 +29,13 @@ def value(number, length=None):
     return random.Random(number).randbytes(length or 1_000 + number * 7_919 % 15_000)
 
 
-def send_slowly(link, commands):
-    """At the pace of the disk, however busy the machine is."""
-    for start in range(0, len(commands), 50):
-        send_all(link, commands[start:start + 50])
-        wait_until(lambda: fields(link.ok("INFO", "flash")).get("flash_writing_bytes", "0") == "0", 30, "the disk has caught up", 0.001)
-
-
 def write(link, numbers, *options):
-    send_slowly(link, [("SET", f"cold:{number}", value(number), *options) for number in numbers])
+    send_all(link, [("SET", f"cold:{number}", value(number), *options) for number in numbers])
 
 
 def push_out(link):
     """Sends all older values to flash. The new ones expire too soon to follow them."""
-    send_slowly(link, [("SET", f"pusher:{number}", b"p" * 8_000, "EX", 50) for number in range(MEMORY // 5_000)])
+    send_all(link, [("SET", f"pusher:{number}", b"p" * 8_000, "EX", 50) for number in range(MEMORY // 5_000)])
 
 
 def present(link, numbers):
@@ -55,9 +47,9 @@ def present(link, numbers):
 
 
 def existing(link, numbers):
-    """The same without reading them. Memory that moves between shards may have cost some."""
+    """The same without reading them. All must be there."""
     found = [number for number, reply in zip(numbers, frames(link, (("EXISTS", f"cold:{number}") for number in numbers)), strict=True) if reply == b":1\r\n"]
-    require(len(found) > 0.9 * len(numbers), f"only {len(found)} of {len(numbers)} keys are left")
+    require(len(found) == len(numbers), f"only {len(found)} of {len(numbers)} keys are left: {link.ok('INFO', 'flash')}")
     return found
 
 

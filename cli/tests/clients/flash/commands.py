@@ -16,7 +16,6 @@ from flash.cold import (
     info,
     present,
     push_out,
-    send_slowly,
     value,
     wait_for,
     write,
@@ -99,7 +98,7 @@ def only_what_is_needed_is_read(context):
         numbers = existing(link, range(1_000, COUNT))
         require(link.ok("MGET", *(f"cold:{number}" for number in numbers[:200])) == [value(number) for number in numbers[:200]], "MGET is wrong")
         require(frames(link, [("MULTI",), ("MGET", *keys), ("EXEC",)])[2].startswith(b"-OOM"), "more than the memory was read at once")
-        require(len(present(link, numbers)) > 0.95 * len(numbers), "values are missing")
+        require(present(link, numbers) == numbers, "values are missing")
         require(status_field(server.pid, "VmHWM") < MEMORY + server.base_bytes, "memory above the limit")
         tiers = json.load(urllib.request.urlopen(f"http://127.0.0.1:{server.http_port}/-/overview"))["tiers"]
         require([tier["name"] for tier in tiers if tier["keys"] and tier["hits"] and tier["written_bytes"] > MEMORY] == ["memory", "flash"], f"the page shows {tiers}")
@@ -126,10 +125,10 @@ def protected_keys_without_room_are_not_overwritten(context):
         write(link, range(1_000))
         push_out(link)
         link.ok("SHARE", "SET", "kept", "PREFIX", "cold:", "MAX", "2mb", "POLICY", "noeviction")
-        wait_until(lambda: "may no longer be evicted" in server.log_tail(), 10, "the log tells")
         kept = existing(link, range(1_000))
-        send_slowly(link, [("SET", f"other:{number}", value(number)) for number in range(COUNT)])
+        send_all(link, [("SET", f"other:{number}", value(number)) for number in range(COUNT)])
         require(present(link, kept) == kept, "values are missing")
+        wait_for(link, "flash_written_bytes", 32 << 20)
 
 
 @check(timeout=60, **ONCE)

@@ -21,7 +21,7 @@ from flash.cold import (
     wait_for,
     write,
 )
-from harness import require
+from harness import require, wait_until
 from keeping.data import loaded, send_all
 from keeping.snapshots import crashing
 from resp import Connection
@@ -60,7 +60,9 @@ def a_crash_brings_back_only_the_snapshot(context):
             send_all(link, [*(("DEL", f"cold:{number}") for number in range(0, COUNT, 2)), ("SAVE",)])
             send_all(link, (("SET", f"cold:{number}", value(number)[::-1]) for number in range(COUNT)))
         with crashing(context, **flags) as server, loaded(server.port) as link:
-            require({number % 2 for number in present(link, range(COUNT))} == {1}, "deleted keys are back")
+            count, found = link.ok("DBSIZE"), present(link, range(COUNT))
+            require({number % 2 for number in found} == {1}, "deleted keys are back")
+            require(count == len(found), f"{count} keys exist, but {len(found)} have values")
 
 
 @check(timeout=60, **ONCE)
@@ -74,6 +76,21 @@ def format_1_is_read(context):
             require(present(link, [0]) == [0] and link.ok("GET", "repeated") == b"again " * 5_000, "values are missing")
             similar.require_all(link, "one", range(5))
             wait_for(link, "flash_reads", 7)
+        with context.serve(**flags | {"flash_size": "128MiB"}, snapshot_dir=flags["flash_dir"]) as server, loaded(server.port) as link:
+            write(link, range(1, COUNT))
+            require(len(present(link, range(COUNT))) == COUNT, "values are missing in a larger file")
+            similar.require_all(link, "one", range(5))
+
+
+@check(timeout=120, **ONCE)
+def the_file_shrinks_with_its_values(context):
+    with flash_flags() as flags:
+        flags["snapshot_dir"], numbers = flags["flash_dir"], list(range(COUNT))
+        with context.serve(**flags) as server, loaded(server.port) as link:
+            write(link, numbers * 2)
+        with context.serve(**flags | {"flash_size": "80MiB"}) as server, loaded(server.port) as link:
+            wait_until(lambda: file_of(flags).stat().st_size == 80 << 20, 30, "the file has shrunk")
+            require(present(link, numbers) == numbers, "values are missing")
 
 
 @check(timeout=120, **ONCE)
@@ -94,9 +111,6 @@ def hand_over(context, **layout):
         first, owners = cluster.nodes[0], 1 if layout else 2
         with first.connect() as link:
             write(link, range(COUNT))
-            # So that nothing is lost for the buffers of the sync.
-            push_out(link)
-            link.ok("DELMATCH", "pusher:*")
             kept = existing(link, range(COUNT))
         second = cluster.make_node()
         second.flags.update(flash_dir="", max_memory="256MiB")
@@ -115,8 +129,7 @@ def hand_over(context, **layout):
         cluster.wait_ready(90, owners=owners, copies=2)
         second.terminate()
         with third.connect() as link:
-            context.note(f"{len(kept)} of {COUNT} were kept, and {(count := len(present(link, kept)))} have reached the third node")
-            require(count > 0.95 * len(kept), "values are missing")
+            require(present(link, kept) == kept, "values are missing at the third node")
 
 
 @check(timeout=150, **ONCE)
@@ -143,4 +156,4 @@ def a_node_that_has_lost_its_file_is_filled_again(context):
         cluster.wait_ready(90, owners=2, copies=2)
         other.terminate()
         with node.connect() as link:
-            require(len(present(link, range(COUNT))) > 0.8 * COUNT, "its cold values are missing")
+            require(len(present(link, range(COUNT))) == COUNT, "its cold values are missing")

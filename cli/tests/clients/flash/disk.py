@@ -46,6 +46,8 @@ def errors_are_misses(context):
     for call, error, line in ("pread64", "EIO", "cannot read"), ("pwrite64", "ENOSPC", "No space left"):
         with flash_flags() as flags, crashing(context, **injecting(flags, call, f"error={error}")) as server, Connection(server.port) as link:
             write(link, range(COUNT))
+            if call == "pwrite64":
+                wait_until(lambda: link.ok("DBSIZE") < COUNT / 2, 10, "the keys without values are gone")
             require(COUNT / 4 < len(present(link, range(COUNT))) < COUNT / 2, "not just the values in memory are left")
             wait_for_line(server, line)
 
@@ -61,6 +63,14 @@ def memory_is_served_while_the_disk_hangs(context):
         replies = waiting.reply()
         require(None in replies and all(one in (None, value(number)) for one, number in zip(replies, cold, strict=True)), "they are no misses")
         wait_for_line(server, "does not answer in time")
+
+
+@check(timeout=90, **ONCE)
+def writers_wait_for_a_slow_disk_but_not_for_a_hung_one(context):
+    for delay, keeps_all in ("100ms", True), ("12s", False):
+        with flash_flags() as flags, crashing(context, **injecting(flags, "pwrite64", f"delay_enter={delay}")) as server, Connection(server.port) as link:
+            write(link, range(COUNT))
+            require((link.ok("DBSIZE") == COUNT) == keeps_all, f"with {delay} for a write, {link.ok('DBSIZE')} keys are left")
 
 
 @check(timeout=90, **ONCE)

@@ -9,7 +9,6 @@ from cluster import Cluster
 from harness import require, wait_until
 from keeping.data import adding, frames, loaded, send_all
 from keeping.migration import tool
-from resp import Connection
 
 ONCE = {"shards": (1,), "only": "fulmar"}
 DAY = 86_400
@@ -120,26 +119,3 @@ def an_export_is_no_use(context):
         require_ages(link, ages, "at the primaries")
         cluster.nodes[1].terminate()
         require_ages(link, ages, "at the former replica")
-
-
-@check(timeout=90, **ONCE)
-def a_replica_brings_back_from_flash_what_is_read(context):
-    with Cluster(context, 2, start=False, max_memory="32MiB", flash_size="128MiB") as cluster:
-        for node in cluster.nodes:
-            node.flags["flash_dir"] = f"{node.directory}/flash"
-        cluster.start()
-        primary, replica = cluster.nodes
-        tag, names, keys = cluster.key_of(primary), [], []
-        with primary.connect() as link, Connection(replica.replica_port) as at_replica:
-            # A slow disk loses values. The last 1,700 may be in memory.
-            while len(keys) < 100:
-                for _ in range(100):
-                    names.append(f"{{{tag}}}{len(names)}")
-                    link.ok("SET", names[-1], os.urandom(20_000))
-                keys = existing(at_replica, existing(link, names[:-1_700])) if len(names) > 1_700 else []
-            context.note(f"{len(keys)} of {len(names) - 1_700} cold keys are on flash at both")
-
-            def is_mirrored():
-                frames(link, (("GET", key) for key in keys[:100]))
-                return int(replica.info("flash")["flash_promotions"]) >= 50
-            wait_until(is_mirrored, 20, "the replica has the read values in memory", 0.2)

@@ -1,0 +1,51 @@
+"""What fits compressed stays, however fast it is written."""
+
+import threading
+
+from checks import check
+from compressed.values import FILLING, MEMORY, ONCE, info, require_all, value
+from harness import require, wait_until
+from resp import Connection, encode
+
+# Twice the memory.
+MANY = range(64_000)
+
+
+def pipe(link, kind, numbers, prefix="page"):
+    """As `redis-cli --pipe` does. No write may be refused."""
+    data = b"".join(encode("SET", f"{prefix}:{number}", value(kind, number)) for number in numbers)
+    threading.Thread(target=link.send, args=(data,), daemon=True).start()
+    refused = sum(link.frame() != b"+OK\r\n" for _ in numbers)
+    require(not refused, f"{refused} of {len(numbers)} writes of the kind {kind} were refused")
+
+
+@check(timeout=120, **ONCE)
+def from_the_start_again_and_after_a_flush(context):
+    for eviction in ("lru", "noeviction"):
+        with context.serve(**MEMORY, eviction=eviction) as server, Connection(server.port, 60) as link:
+            for before, kind in ("PING", "one"), ("PING", "one"), ("PING", "two"), ("FLUSHALL", "one"):
+                link.ok(before)
+                pipe(link, kind, MANY)
+                require(link.ok("DBSIZE") == len(MANY), f"{eviction}, {before}, {kind}: {link.ok('DBSIZE')} keys are left")
+            require_all(link, "one", MANY[::9])
+
+
+@check(timeout=120, **ONCE)
+def in_a_share_beside_noise(context):
+    shares, numbers = "kept PREFIX kept: MIN 10mb POLICY noeviction;small PREFIX small: MIN 10mb MAX 10mb", range(12_000)
+    with context.serve(max_memory="128MiB", compression=None, shares=shares) as server, Connection(server.port, 60) as link:
+        for noise in ("zip", "png"):
+            pipe(link, "noise", MANY, noise)
+            for prefix in ("kept", "small"):
+                pipe(link, "one", numbers, prefix)
+                require_all(link, "one", numbers, prefix)
+
+
+@check(timeout=120, **ONCE)
+def when_a_limit_is_lowered(context):
+    for command in ("CONFIG", "SET", "maxmemory", "24mb"), ("SHARE", "SET", "pages", "PREFIX", "page:", "MAX", "20mb"):
+        with context.serve(max_memory="96MiB", compression=None, shares="pages PREFIX page:") as server, Connection(server.port, 60) as link:
+            pipe(link, "one", FILLING)
+            link.ok(*command)
+            wait_until(lambda: info(link, "used_memory") <= 24 << 20, 30, "the limit holds")
+            require_all(link, "one", FILLING)

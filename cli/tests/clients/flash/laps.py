@@ -1,0 +1,81 @@
+"""A file that is written many times over keeps what fits, and then what is used."""
+
+import random
+
+from checks import check
+from cluster import Cluster
+from flash.cold import COUNT, ONCE, existing, flash_flags, info, present, value, wait_for, write
+from harness import require, wait_until
+from keeping.data import loaded, send_all
+from keeping.migration import tool
+from resp import Connection
+
+NOISE = value(1, 20_000)
+
+
+def flood(link, prefix, numbers):
+    send_all(link, (("SET", f"{prefix}:{number}", NOISE) for number in numbers))
+
+
+@check(timeout=120, **ONCE)
+def overwrites_reads_and_snapshots_lose_nothing(context):
+    rng, numbers = random.Random(context.seed), list(range(COUNT))
+    with flash_flags(flash_size="80MiB") as flags:
+        with context.serve(**flags, snapshot_dir=flags["flash_dir"]) as server, loaded(server.port) as link:
+            write(link, numbers)
+            for _ in range(6):
+                link.call("BGSAVE")
+                write(link, rng.sample(numbers, 2_000))
+                present(link, rng.sample(numbers, 200) * 2)
+            wait_for(link, "flash_compacted_bytes", 16 << 20)
+            wait_for(link, "flash_reused")
+            existing(link, numbers)
+        with context.serve(**flags, snapshot_dir=flags["flash_dir"]) as server, loaded(server.port) as link:
+            require(present(link, numbers) == numbers, "values are missing")
+
+
+@check(timeout=120, **ONCE)
+def shares_hold_on_flash(context):
+    with flash_flags(flash_size="64MiB", shares="shop PREFIX cold: MIN 40% MAX 40%;crawl PREFIX crawl: MAX 25%") as flags, \
+            context.serve(**flags) as server, Connection(server.port) as link:
+        flood(link, "crawl", range(3_000))
+        wait_until(lambda: 15 << 20 < info(link, "flash_used_bytes") <= 16 << 20, 10, "the crawler has a quarter")
+        write(link, range(3_000))
+        flood(link, "other", range(6_000))
+        require(len(present(link, range(3_000))) == 3_000, "the shop has lost values")
+
+
+@check(timeout=120, **ONCE)
+def an_export_of_a_full_file_changes_nothing(context):
+    with flash_flags(flash_size="128MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
+        flood(link, "page", range(9_000))
+        count = link.ok("DBSIZE")
+        tool(context, server.port, "export", f"{flags['flash_dir']}/dump.rdb")
+        require(link.ok("DBSIZE") > 0.99 * count and info(link, "flash_promotions") == 0, f"{link.ok('DBSIZE')} of {count} keys are left")
+
+
+@check(timeout=120, **ONCE)
+def a_lower_limit_and_long_values_wait_for_the_disk(context):
+    with flash_flags(max_memory="96MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
+        write(link, range(COUNT))
+        link.ok("CONFIG", "SET", "maxmemory", "40mb")
+        wait_until(lambda: info(link, "used_memory") <= 41 << 20, 20, "the limit holds")
+        send_all(link, (("SET", f"long:{number}", value(number, 1 << 20)) for number in range(80)))
+        require(link.ok("DBSIZE") == COUNT + 80, f"{link.ok('DBSIZE')} keys are left")
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def a_replica_keeps_what_is_used_at_its_primary(context):
+    with Cluster(context, 2, start=False, max_memory="24MiB", flash_size="48MiB", layout="whole") as cluster:
+        for node in cluster.nodes:
+            node.flags["flash_dir"] = f"{node.directory}/flash"
+        cluster.start()
+        with cluster.nodes[0].connect() as link:
+            write(link, range(100))
+            for start in range(0, 6_000, 200):
+                flood(link, "page", range(start, start + 200))
+                send_all(link, [("TOUCH", *(f"cold:{number}" for number in range(100))), ("WAIT", 1, 9_000)])
+            existing(link, range(100))
+        cluster.nodes[0].terminate()
+        with cluster.nodes[1].connect() as link:
+            require(len(present(link, range(100))) == 100, "the replica has lost used values")
