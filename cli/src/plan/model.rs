@@ -236,13 +236,16 @@ impl Load {
             * self.requests_per_second
             * (1.0 - self.write_share)
             * self.cold_share;
-        let flash_writes = on_flash(copies.1) * self.requests_per_second * self.write_share
-            + flash_reads * m::PROMOTED_SHARE;
+        let flash_bytes = on_flash(copies.1) * self.items() as f64 * record_bytes;
+        let demotions = on_flash(copies.1) * self.requests_per_second * self.write_share
+            + flash_reads * m::REWRITTEN_SHARE;
+        let flash_writes =
+            demotions * m::write_amplification(flash_bytes / self.node_flash_bytes.max(1) as f64);
         let flash_us = flash_reads * m::FLASH_READ_US
             + (flash_reads + flash_writes) * record_bytes * m::FLASH_BYTE_US;
         Usage {
             primaries,
-            flash_bytes: on_flash(copies.1) * self.items() as f64 * record_bytes,
+            flash_bytes,
             flash_reads,
             flash_written_bytes: flash_writes * record_bytes,
             copies,
@@ -419,7 +422,7 @@ mod tests {
             .map(|plan| (plan.nodes, plan.decided_by))
         };
         assert_eq!(plan(400, 1_024), Ok((14, Limit::Memory)));
-        assert_eq!(plan(400, 8_192), Ok((10, Limit::Flash)));
+        assert_eq!(plan(400, 8_192), Ok((9, Limit::Flash)));
         assert_eq!(plan(400, 100), Err(NoPlan::NotForFlash));
     }
 
