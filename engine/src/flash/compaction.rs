@@ -31,6 +31,8 @@ pub(crate) struct Compaction {
     pub(crate) next_page: Option<usize>,
     found: BinaryHeap<Reverse<Found>>,
     found_max: usize,
+    /// Up to this position each record is read alone.
+    single_until: u64,
     pub(crate) reads: VecDeque<(Arc<Fetch>, VecDeque<Found>)>,
 }
 
@@ -41,6 +43,7 @@ impl Compaction {
             next_page: Some(0),
             found: BinaryHeap::new(),
             found_max: memory_bytes / MEMORY_DIVISOR / size_of::<Found>(),
+            single_until: 0,
             reads: VecDeque::new(),
         }
     }
@@ -57,6 +60,25 @@ impl Compaction {
 
     pub(crate) fn add(&mut self, found: Found) {
         self.found.push(Reverse(found));
+    }
+
+    /// Has the records of a failed read tried one by one, so that a bad sector costs only its own.
+    pub(crate) fn retry_failed(&mut self) {
+        while self
+            .reads
+            .front()
+            .is_some_and(|(fetch, records)| fetch.availability().is_none() && records.len() > 1)
+        {
+            for found in self
+                .reads
+                .pop_front()
+                .into_iter()
+                .flat_map(|(_, records)| records)
+            {
+                self.single_until = self.single_until.max(found.position);
+                self.add(found);
+            }
+        }
     }
 
     /// Whether the search goes on before anything is read.
@@ -81,6 +103,7 @@ impl Compaction {
         {
             let (mut records, mut len) = (VecDeque::from([first]), u64::from(first.bytes));
             while let Some(&Reverse(next)) = self.found.peek()
+                && first.position > self.single_until
                 && let at = next.position - first.position
                 && at <= READ_BYTES_MAX.min(len + GAP_BYTES_MAX)
                 // The ring of version 1 may end in between.

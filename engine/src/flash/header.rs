@@ -1,7 +1,7 @@
 //! The first block of the file, and what the *positions* of records mean. Integers are little-endian.
 //!
 //! ```text
-//! "FULMARFL" | version u32 | id u64 | length of the file u64 | length of the ring u64 | for each region: generation u16, is saved u8 | zeros
+//! "FULMARFL" | version u32 | id u64 | length of the file u64 | length of the ring u64 | for each region: generation u16, flags u8 | zeros
 //! position:  1 | generation of its region, 16 bits | offset behind the header, 47 bits
 //! ```
 //! Version 1 ends behind the length of the file. It was a ring, and its positions, whose top bit is 0, count all bytes ever written.
@@ -43,6 +43,8 @@ pub(super) struct RegionEntry {
     pub(super) generation: Generation,
     /// A snapshot may point into it.
     pub(super) is_saved: bool,
+    /// The last one does.
+    pub(super) is_needed: bool,
 }
 
 /// What a file says of itself.
@@ -77,6 +79,7 @@ impl Header {
             RegionEntry {
                 generation: Generation(1),
                 is_saved: false,
+                is_needed: false,
             },
         );
         Self {
@@ -97,7 +100,7 @@ impl Header {
         );
         for region in &self.regions {
             block.extend(region.generation.0.to_le_bytes());
-            block.push(region.is_saved.into());
+            block.push(u8::from(region.is_saved) | u8::from(region.is_needed) << 1);
         }
         block.resize(BLOCK_BYTES, 0);
         block
@@ -124,15 +127,17 @@ impl Header {
             header.regions.split_last_mut()?.1.fill(RegionEntry {
                 generation: Generation::MIXED,
                 is_saved: true,
+                is_needed: false,
             });
             return Some(header);
         }
         header.ring_bytes = number().filter(|bytes| (1..1 << OFFSET_BITS).contains(bytes))?;
         for region in &mut header.regions {
-            let &[low, high, is_saved] = rest.split_off(..3)?.first_chunk()?;
+            let &[low, high, flags] = rest.split_off(..3)?.first_chunk()?;
             *region = RegionEntry {
                 generation: Generation(u16::from_le_bytes([low, high])),
-                is_saved: is_saved != 0,
+                is_saved: flags & 1 != 0,
+                is_needed: flags & 2 != 0,
             };
         }
         Some(header)
@@ -163,6 +168,7 @@ impl Header {
                 let RegionEntry {
                     generation,
                     is_saved,
+                    ..
                 } = self.regions[region];
                 is_saved
                     && (generation == Generation::MIXED
@@ -182,12 +188,14 @@ impl Header {
         let (old, new) = (Grid::new(self.file_bytes), Grid::new(resized.file_bytes));
         for (region, entry) in resized.regions.iter_mut().enumerate() {
             let span = new.span(region);
-            let is_saved = old
-                .pieces(span.start, span.end - span.start)
-                .any(|(one, _)| self.regions[one].is_saved);
+            let overlapped = || {
+                old.pieces(span.start, span.end - span.start)
+                    .map(|(one, _)| self.regions[one])
+            };
             *entry = RegionEntry {
                 generation: Generation::MIXED,
-                is_saved,
+                is_saved: overlapped().any(|one| one.is_saved),
+                is_needed: overlapped().any(|one| one.is_needed),
             };
         }
         resized

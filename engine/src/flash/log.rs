@@ -127,6 +127,16 @@ impl Log {
         self.state().0.note_snapshot();
     }
 
+    /// That snapshot has replaced the one before it.
+    pub fn note_snapshot_saved(&self) {
+        self.change(|space, _| space.drop_surplus());
+    }
+
+    /// Whether the file can be cut to its new length after the next snapshot.
+    pub fn awaits_snapshot(&self) -> bool {
+        self.state().0.is_surplus_empty()
+    }
+
     /// Asks for a sync of the file, and returns what [`is_synced`](Self::is_synced) takes.
     pub fn request_sync(&self) -> u64 {
         self.change(|space, _| {

@@ -33,7 +33,7 @@ pub use log::{Log, LogConfig};
 pub(crate) use planner::{Quota, Victims};
 pub use queue::Queue;
 pub use record::Location;
-pub(crate) use regions::Pin;
+pub use regions::Pin;
 pub use stats::FlashStats;
 pub(crate) use stub::Stub;
 pub(crate) use tier::Tier;

@@ -16,6 +16,8 @@ use crate::{ShareId, ShareSet, Shares};
 
 /// At this use, random overwrites make compaction write each value about one and a half times more.
 const FULL_PERCENT: u64 = 75;
+/// Long records in a small file can leave much room unused.
+const FULL_WITH_SLACK_PERCENT: u64 = 84;
 const COMPACTED_PERCENT_MAX: u64 = 90;
 const COMPACTED_PERCENT_MAX_IF_FULL: u64 = 50;
 /// One task evicts this fraction of a region, so that little more goes than is needed.
@@ -35,8 +37,8 @@ pub(crate) struct Victims {
 pub(crate) struct Quota {
     pub(crate) shares: ShareSet,
     pub(crate) bytes: u64,
-    /// Some cache has records that were unused for so long.
-    pub(crate) oldest_ms: u64,
+    /// Younger records stay, since another cache has older ones.
+    pub(crate) idle_ms_min: u64,
 }
 
 /// What the planner and one cache tell each other.
@@ -67,7 +69,13 @@ impl Planner {
     /// True if the caches have a new task.
     pub(super) fn plan(&mut self, space: &Space, shares: &Shares, has_writers: bool) -> bool {
         let regions = &*space.regions;
-        let is_full = regions.all_live_bytes() > regions.grid.bytes / 100 * FULL_PERCENT;
+        let is_above = |bytes: u64, percent: u64| bytes > regions.grid.bytes / 100 * percent;
+        let is_full = is_above(regions.all_live_bytes(), FULL_PERCENT)
+            || space.spare_count() < space.wanted_count()
+                && is_above(
+                    space.used().map(|region| space.moving_bytes(region)).sum(),
+                    FULL_WITH_SLACK_PERCENT,
+                );
         let is_wanted = space.is_wanted || space.has_surplus();
         self.tried.retain(|&region| regions.live_bytes(region) > 0);
         let victims = (is_wanted && self.victims.strong_count() == 0)
@@ -156,28 +164,30 @@ impl Planner {
     /// From shares above their maximums; for room also from those above their minimums, and failing that from any.
     fn choose_quota(&self, space: &Space, shares: &Shares, needs_room: bool) -> Option<Quota> {
         let quota_of = |excess_of: &dyn Fn([u64; 2]) -> u64| {
-            let mut quota = Quota {
-                shares: ShareSet::EMPTY,
-                bytes: space.regions.grid.region_bytes / EVICTED_DIVISOR,
-                oldest_ms: 0,
-            };
-            for share in ShareId::all().take(shares.ids_count()) {
-                if let excess @ 1.. = excess_of(space.regions.excess_of(share, shares))
-                    && let Some(ms @ 1..) = self
-                        .mailboxes
-                        .iter()
-                        .map(|one| one.oldest_ms[share.index()].load(Relaxed))
-                        .max()
-                {
-                    quota = Quota {
-                        shares: quota.shares.with(share),
-                        bytes: quota.bytes.min(excess),
-                        oldest_ms: quota.oldest_ms.max(ms - 1),
-                    };
-                }
-            }
-            quota.bytes = quota.bytes.div_ceil(self.mailboxes.len() as u64);
-            (quota.shares != ShareSet::EMPTY).then_some(quota)
+            let candidates = ShareId::all().take(shares.ids_count()).filter_map(|share| {
+                let excess = Some(excess_of(space.regions.excess_of(share, shares)))
+                    .filter(|&bytes| bytes > 0)?;
+                let ms = self
+                    .mailboxes
+                    .iter()
+                    .map(|one| one.oldest_ms[share.index()].load(Relaxed))
+                    .max()?
+                    .checked_sub(1)?;
+                Some((share, excess, ms))
+            });
+            // Ages are only known to within a quarter.
+            let idle_ms_min = candidates.clone().map(|(.., ms)| ms).max()? / 3 * 2;
+            let chosen = candidates.filter(|&(.., ms)| ms >= idle_ms_min);
+            let bytes = chosen
+                .clone()
+                .map(|(_, excess, _)| excess)
+                .min()?
+                .min(space.regions.grid.region_bytes / EVICTED_DIVISOR);
+            Some(Quota {
+                shares: chosen.map(|(share, ..)| share).collect(),
+                bytes: bytes.div_ceil(self.mailboxes.len() as u64),
+                idle_ms_min,
+            })
         };
         quota_of(&|[_, above_max]| above_max).or_else(|| {
             needs_room.then(|| {

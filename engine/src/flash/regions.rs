@@ -22,6 +22,7 @@ pub(crate) struct Regions {
     all: Box<[Region]>,
     share_bytes: [AtomicU64; SHARES_MAX],
     evicted_bytes: AtomicU64,
+    renewed_count: AtomicU64,
     /// Something has happened that may call for a new plan.
     pub(super) has_changed: AtomicBool,
 }
@@ -36,7 +37,7 @@ struct Region {
 }
 
 /// Keeps a region from being reused, by one live byte.
-pub(crate) struct Pin(Arc<Regions>, usize);
+pub struct Pin(Arc<Regions>, usize);
 
 impl Regions {
     pub(super) fn new(header: &Header, found: Header, ring_head: u64) -> Arc<Self> {
@@ -52,6 +53,7 @@ impl Regions {
             all: all.collect(),
             share_bytes: Default::default(),
             evicted_bytes: grid.bytes.into(),
+            renewed_count: 0.into(),
             has_changed: true.into(),
         })
     }
@@ -85,7 +87,7 @@ impl Regions {
     }
 
     /// Keeps a record that no stub may lead to; `None` if it is gone.
-    pub(super) fn pin_record(self: &Arc<Self>, position: u64, bytes: u64) -> Option<Vec<Pin>> {
+    pub(crate) fn pin_record(self: &Arc<Self>, position: u64, bytes: u64) -> Option<Vec<Pin>> {
         let pins = self
             .pieces(position, bytes)
             .map(|(region, _)| self.pin(region))
@@ -135,7 +137,12 @@ impl Regions {
         self.all[region]
             .word
             .compare_exchange(word_of(old), word_of(new), AcqRel, Acquire)
+            .inspect(|_| _ = self.renewed_count.fetch_add(1, Relaxed))
             .is_ok()
+    }
+
+    pub(super) fn renewed_count(&self) -> u64 {
+        self.renewed_count.load(Relaxed)
     }
 
     pub(super) fn opened_at(&self, region: usize) -> &AtomicU64 {

@@ -34,7 +34,9 @@ pub(super) struct Extent {
 #[derive(Clone, Copy)]
 struct Region {
     is_used: bool,
+    /// As in its entry.
     is_saved: bool,
+    is_needed: bool,
     /// What was too short for the next record. Compaction would not win it back.
     slack_bytes: u64,
 }
@@ -53,7 +55,7 @@ pub(super) struct Space {
     pub(super) revision: u64,
     /// Somebody has asked for room. Until then nothing is given up for it.
     pub(super) is_wanted: bool,
-    /// While a snapshot is loaded it may not: regions seem empty whose stubs are still to come.
+    /// Otherwise the last snapshot keeps its regions, even if they seem empty: it is being loaded, or the next start will load it.
     pub(super) may_reclaim: bool,
 }
 
@@ -66,6 +68,7 @@ impl Space {
         let all = header.regions.iter().map(|entry| Region {
             is_used: true,
             is_saved: entry.is_saved,
+            is_needed: entry.is_needed,
             slack_bytes: 0,
         });
         for region in (0..header.regions.len()).filter(|&one| !header.regions[one].is_saved) {
@@ -134,7 +137,24 @@ impl Space {
     }
 
     pub(super) fn has_surplus(&self) -> bool {
-        self.all[self.regions.grid.count].is_saved
+        self.regions.live_bytes(self.regions.grid.count) > 0
+    }
+
+    /// Whether only a snapshot keeps the file from being cut.
+    pub(super) fn is_surplus_empty(&self) -> bool {
+        self.may_reclaim && self.all[self.regions.grid.count].is_saved && !self.has_surplus()
+    }
+
+    /// No snapshot before the last one counts any more.
+    pub(super) fn drop_surplus(&mut self) {
+        let surplus = self.regions.grid.count;
+        if self.is_surplus_empty()
+            && !self.all[surplus].is_needed
+            && self.regions.renew(surplus, self.first_generation)
+        {
+            self.all[surplus].is_saved = false;
+            self.revision += 1;
+        }
     }
 
     // --- room ---
@@ -187,14 +207,6 @@ impl Space {
 
     /// Takes as many empty regions as are needed. The dead records in the others may still be of use.
     pub(super) fn refill(&mut self) {
-        let surplus = self.regions.grid.count;
-        if self.has_surplus()
-            && self.may_reclaim
-            && self.regions.renew(surplus, self.first_generation)
-        {
-            self.all[surplus].is_saved = false;
-            self.revision += 1;
-        }
         while self.spare_count() < self.wanted_count()
             && let Some(region) = self.best_empty()
             && self.regions.renew(region, self.first_generation)
@@ -202,6 +214,7 @@ impl Space {
             let empty = Region {
                 is_used: false,
                 is_saved: false,
+                is_needed: false,
                 slack_bytes: 0,
             };
             if std::mem::replace(&mut self.all[region], empty).is_saved {
@@ -219,7 +232,13 @@ impl Space {
             true => self.is_wanted || self.has_surplus(),
         };
         let empty = self.used().filter(|&region| {
-            self.regions.live_bytes(region) == 0 && (takes_saved || !self.all[region].is_saved)
+            let Region {
+                is_saved,
+                is_needed,
+                ..
+            } = self.all[region];
+            self.regions.live_bytes(region) == 0
+                && (!is_saved || takes_saved && (self.may_reclaim || !is_needed))
         });
         empty.min_by_key(|&region| {
             // The end of a file of version 1 is the most likely to be unused.
@@ -233,13 +252,9 @@ impl Space {
     // --- the header ---
 
     pub(super) fn note_snapshot(&mut self) {
-        for (number, region) in self
-            .all
-            .iter_mut()
-            .enumerate()
-            .take(self.regions.grid.count)
-        {
-            region.is_saved |= self.regions.live_bytes(number) > 0;
+        for (number, region) in self.all.iter_mut().enumerate() {
+            region.is_needed = self.regions.live_bytes(number) > 0;
+            region.is_saved |= region.is_needed;
         }
     }
 
@@ -247,6 +262,7 @@ impl Space {
         let entry = |(number, region): (usize, &Region)| RegionEntry {
             generation: self.regions.generation(number),
             is_saved: region.is_saved,
+            is_needed: region.is_needed,
         };
         self.all.iter().enumerate().map(entry).collect()
     }

@@ -19,7 +19,7 @@ const SEGMENTS: (usize, usize) = (16, 512);
 const SEGMENT_BYTES_MAX: usize = 512 << 10;
 /// The open segments of all caches take at most this fraction of a region.
 const REGION_DIVISOR: usize = 4;
-/// Nothing waits for a disk that has written no segment during so many ticks.
+/// Nothing waits for a disk that has written no segment during so many ticks, or for a region that has not come for so long.
 const STUCK_TICKS: u8 = 10;
 
 /// The most memory that segments take in a cache that starts with `memory_bytes`.
@@ -97,6 +97,9 @@ pub(crate) struct Writer {
     pub(crate) failed: Vec<Range<u64>>,
     segment_bytes: usize,
     stuck_ticks: u8,
+    roomless_ticks: u8,
+    /// The regions that had been reused at the last tick.
+    regions_count: u64,
     /// Of the open and the sealed segments.
     used_bytes: usize,
     pub(super) bytes_max: usize,
@@ -118,6 +121,8 @@ impl Writer {
             failed: Vec::new(),
             segment_bytes,
             stuck_ticks: 0,
+            roomless_ticks: 0,
+            regions_count: 0,
             used_bytes: 0,
             bytes_max: bytes_max.min(SEGMENTS.1 * segment_bytes),
         }
@@ -144,6 +149,11 @@ impl Writer {
         };
         let (room_bytes, region_bytes) =
             (self.log.ask_for_room(), self.log.regions.grid.region_bytes);
+        let room_bytes = if self.roomless_ticks < STUCK_TICKS {
+            room_bytes
+        } else {
+            u64::MAX
+        };
         if used_bytes > self.bytes_max / 4 * 3
             || room_bytes < region_bytes.min(region_bytes / 2 + bytes as u64)
         {
@@ -157,7 +167,7 @@ impl Writer {
 
     /// Whether the disk keeps up with ease.
     pub(crate) fn is_relaxed(&self) -> bool {
-        self.log.has_credit() && self.true_lag(0) == Lag::None
+        self.log.has_credit() && self.true_lag(0) == Lag::None && !self.log.lacks_room()
     }
 
     /// Whether compaction may add a record now. It comes before the clients' writes only when the file is short of room.
@@ -169,10 +179,11 @@ impl Writer {
     }
 
     pub(super) fn tick(&mut self) {
-        self.stuck_ticks = match self.sealed.is_empty() && !self.log.lacks_room() {
-            true => 0,
-            false => self.stuck_ticks.saturating_add(1),
-        };
+        let next = |ticks: u8, waits: bool| if waits { ticks.saturating_add(1) } else { 0 };
+        let count = self.log.regions.renewed_count();
+        let has_progress = std::mem::replace(&mut self.regions_count, count) != count;
+        self.stuck_ticks = next(self.stuck_ticks, !self.sealed.is_empty());
+        self.roomless_ticks = next(self.roomless_ticks, self.log.lacks_room() && !has_progress);
     }
 
     // --- writing ---

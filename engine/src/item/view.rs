@@ -6,7 +6,7 @@ use crate::attributes::Attributes;
 use crate::collection::tree::Tree;
 use crate::collection::{Collection, Packed};
 use crate::compression::{Decoders, Envelope};
-use crate::flash::{Availability, Location, Stub, Tier};
+use crate::flash::{Availability, Location, Pin, Stub, Tier};
 use crate::item::header::Meta;
 use crate::item::layout::{Extensions, Layout};
 use crate::item::value::Encoding;
@@ -95,6 +95,16 @@ impl<'a> Item<'a> {
     #[inline]
     pub fn location(&self) -> Option<Location> {
         Some(self.flash.as_ref()?.location_of(self.stub()?))
+    }
+
+    /// Keeps that record from being overwritten, even without the item.
+    pub fn pin_record(&self) -> Option<Vec<Pin>> {
+        let stub = self.stub()?;
+        self.flash
+            .as_ref()?
+            .log
+            .regions
+            .pin_record(stub.position, stub.record_bytes())
     }
 
     #[inline(always)]

@@ -39,6 +39,7 @@ fn kept(rig: &mut Rig, numbers: impl Iterator<Item = usize>) -> usize {
 fn save(rig: &mut Rig, count: usize) -> Vec<(usize, Location)> {
     rig.cache.flush_flash();
     rig.log.note_snapshot();
+    rig.log.note_snapshot_saved();
     rig.log.request_sync();
     rig.write();
     (0..count)
@@ -154,10 +155,10 @@ fn a_file_of_another_size_keeps_its_values() {
     for file_bytes in [3 * FILE, FILE / 2, FILE] {
         let stubs = save(&mut rig, percent(90));
         rig = restart(rig, file_bytes, &stubs);
-        assert_eq!(
-            (kept(&mut rig, 0..percent(90)), rig.file.len()),
-            (count, file_bytes)
-        );
+        assert_eq!(kept(&mut rig, 0..percent(90)), count);
+        assert_eq!(rig.log.awaits_snapshot(), file_bytes < FILE);
+        save(&mut rig, 0);
+        assert_eq!(rig.file.len(), file_bytes);
     }
 }
 
@@ -172,4 +173,26 @@ fn the_keys_of_a_failed_write_go_at_once() {
         .iter()
         .for_each(|segment| segment.fail());
     assert_eq!(kept(&mut rig, 0..100), 90);
+}
+
+#[test]
+fn writes_during_a_load_spare_the_records_whose_stubs_are_to_come() {
+    let mut rig = filled(percent(70), Eviction::Lru);
+    let stubs = save(&mut rig, percent(70));
+    let mut rig = restart(rig, FILE, &[]);
+    for number in percent(100)..percent(150) {
+        rig.cache
+            .set(
+                &rig.cache.key(&name(number)),
+                &value(number, LEN),
+                LATER,
+                NOW,
+            )
+            .expect("it evicts");
+        rig.log.plan(rig.cache.shares(), false);
+        rig.write();
+        rig.cache.trim_flash();
+    }
+    assert!(rig.cache.flash_stats().demoted > 1_000);
+    assert!(stubs.iter().all(|(_, location)| rig.log.has(location)));
 }

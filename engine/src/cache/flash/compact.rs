@@ -68,6 +68,7 @@ impl Cache {
 
     /// Moves those of the first read. It is done if the file has no room for them.
     fn move_records(&mut self, work: &mut Compaction) -> Reclaim {
+        work.retry_failed();
         let Some((fetch, records)) = work
             .reads
             .front_mut()

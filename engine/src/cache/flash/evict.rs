@@ -59,7 +59,7 @@ impl Cache {
         Reclaim::More
     }
 
-    /// Those whose tails are about as old as the oldest in any cache. Ages are only known to within a quarter.
+    /// Those whose tails are about as old as the oldest in any cache.
     fn oldest_stub_lists(&self, quota: &Quota) -> Vec<ListId> {
         let known = self
             .lists
@@ -67,7 +67,7 @@ impl Cache {
             .filter(|&share| quota.shares.contains(share));
         known
             .flat_map(|share| self.stub_tails(share))
-            .filter(|&(_, ms)| ms >= quota.oldest_ms / 3 * 2)
+            .filter(|&(_, ms)| ms >= quota.idle_ms_min)
             .map(|(list, _)| list)
             .collect()
     }

@@ -94,6 +94,11 @@ impl<B: Backend> Core<'_, B> {
                 .iter()
                 .for_each(|core| stats.add(&core.shard_stats().flash));
             disk.file.tick(self.process.learner.is_on(), &stats, now);
+            let snapshots = &self.process.snapshots;
+            if !snapshots.is_file_current() {
+                disk.file
+                    .finish_shrinking(|| snapshots.request().is_ok(), now);
+            }
         }
     }
 

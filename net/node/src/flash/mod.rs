@@ -5,7 +5,7 @@ mod sync;
 
 use std::fmt::Display;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
 use fulmar_engine::Time;
@@ -139,6 +139,8 @@ pub(crate) struct FlashFile {
     descriptor: Descriptor,
     writing_bytes: AtomicUsize,
     is_syncing: AtomicBool,
+    /// 0 until the file is ready to be cut.
+    cuts_until_ms: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -181,6 +183,7 @@ impl FlashFile {
             descriptor,
             writing_bytes: AtomicUsize::new(0),
             is_syncing: AtomicBool::new(false),
+            cuts_until_ms: AtomicU64::new(0),
             state: Mutex::new(state),
         }
     }

@@ -179,9 +179,12 @@ impl<'n> DiskQueue<'n> {
             ((Some(read), since), blocks) => {
                 self.reading
                     .set(self.reading.bytes() - io.blocks().len() - BLOCK_BYTES);
-                match self.ticks_count - since > READ_TICKS_MAX && !read.fetch.is_raw {
-                    true => self.hung_ticks = 0,
-                    false => self.end_read(read, blocks, now),
+                let is_overdue = self.ticks_count - since > READ_TICKS_MAX;
+                if is_overdue {
+                    self.hung_ticks = 0;
+                }
+                if !is_overdue || read.fetch.is_raw {
+                    self.end_read(read, blocks, now);
                 }
             }
             (_, Ok(blocks)) => self.counts.written_bytes += blocks.len() as u64,
@@ -223,6 +226,9 @@ impl<'n> DiskQueue<'n> {
 
     /// Fails the reads that take too long, and publishes the counts.
     pub(crate) fn tick(&mut self, now: Time) {
+        if self.file.is_being_cut(now) {
+            return;
+        }
         self.ticks_count += 1;
         let (ticks_count, failed_count) = (self.ticks_count, self.counts.failed_reads);
         self.hung_ticks = 0;

@@ -1,17 +1,17 @@
 //! Makes the file durable: before a snapshot that points into it, and before a region of such a snapshot is written again.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{AcqRel, Release};
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
 
 use fulmar_engine::Time;
 use fulmar_engine::flash::Unwritten;
 
-use super::{FlashFile, Trouble};
+use super::{FlashFile, PAUSE_MS, Trouble};
 use crate::host::Host;
 use crate::locks::lock;
 
 /// How long a snapshot waits for the segments, and in all. A failing flash disk must not cost the keys in memory.
-const WRITES_MS_MAX: u64 = 2_000;
+const WRITES_MS_MAX: u64 = 10_000;
 const WAIT_MS_MAX: u64 = 20_000;
 
 /// What a complete snapshot waits for.
@@ -35,21 +35,40 @@ impl FlashFile {
     /// True once the snapshot may take its place.
     pub(crate) fn continue_sync(&self, sync: &mut SnapshotSync, now: Time) -> bool {
         let (log, ms) = (&self.tier.log, now.0 - sync.since.0);
-        if ms < WRITES_MS_MAX && !sync.segments.iter().all(Unwritten::is_over) {
+        let is_written = sync.segments.iter().all(Unwritten::is_over);
+        if ms < WRITES_MS_MAX && !is_written {
             return false;
-        } else if log.is_synced(*sync.revision.get_or_insert_with(|| log.request_sync())) {
-            return true;
         }
-        let gives_up =
-            ms >= WAIT_MS_MAX || ms >= WRITES_MS_MAX && now < lock(&self.state).paused_until;
-        if gives_up {
+        let is_synced = log.is_synced(*sync.revision.get_or_insert_with(|| log.request_sync()));
+        let is_over = is_synced
+            || ms >= WAIT_MS_MAX
+            || ms >= 2 * PAUSE_MS && now < lock(&self.state).paused_until;
+        if is_over && !(is_synced && is_written) {
             self.warn(
                 Trouble::NoSync,
                 "it could not be synced, so the snapshot may lack its values",
                 now,
             );
         }
-        gives_up
+        is_over
+    }
+
+    /// A file that is shrinking is cut only when no snapshot points behind its end. To be called once a tick.
+    /// `request` asks for one, and is false if there are none.
+    pub(crate) fn finish_shrinking(&self, request: impl FnOnce() -> bool, now: Time) {
+        let log = &self.tier.log;
+        if log.awaits_snapshot()
+            && self.cuts_until_ms.swap(now.0 + WAIT_MS_MAX, AcqRel) == 0
+            && !request()
+        {
+            log.note_snapshot();
+            log.note_snapshot_saved();
+        }
+    }
+
+    /// Whether reads may be waiting for the file to be cut, which is no fault of the disk.
+    pub(super) fn is_being_cut(&self, now: Time) -> bool {
+        now.0 < self.cuts_until_ms.load(Acquire) && self.is_syncing.load(Acquire)
     }
 
     /// Starts a sync if one is needed. It blocks, so it gets a thread.

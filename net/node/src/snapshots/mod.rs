@@ -254,6 +254,11 @@ impl Snapshots {
         self.is_active.store(true, Relaxed);
     }
 
+    /// Whether the node has not served since it has loaded its file.
+    pub(crate) fn is_file_current(&self) -> bool {
+        lock(&self.state).is_file_current()
+    }
+
     /// Asks for a snapshot with all writes so far. Returns the number for [`outcome`](Self::outcome). An attempt that
     /// is under way will do unless it is being closed, since it has the state at its end.
     ///

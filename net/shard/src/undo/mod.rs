@@ -11,7 +11,7 @@ mod restore;
 
 use std::ops::Range;
 
-use fulmar_engine::flash::Location;
+use fulmar_engine::flash::{Location, Pin};
 use fulmar_engine::{
     Attributes, Cache, Collection, CollectionType, Compressed, Database, Direction, Expiry, Item,
     Key, Text, Time,
@@ -78,7 +78,7 @@ enum Whole {
     /// Restored plain, a compressed one would take more memory than its deletion has freed.
     String(Option<Box<Attributes>>, Option<Box<Compressed<'static>>>),
     /// Nothing, since the string was not fetched.
-    OnFlash(Box<(Attributes, Location)>),
+    OnFlash(Box<(Attributes, Location, Option<Vec<Pin>>)>),
     /// The changes that add all elements.
     Collection(CollectionType),
 }
@@ -235,7 +235,7 @@ impl UndoLog {
             Whole::Collection(collection.kind())
         } else if let Some(location) = item.location().filter(|_| !item.is_ready()) {
             self.add_piece(0, |_| {});
-            Whole::OnFlash(Box::new((item.attributes(), location)))
+            Whole::OnFlash(Box::new((item.attributes(), location, item.pin_record())))
         } else {
             self.save_bytes(&[], item, 0..item.value().len());
             let compressed = item

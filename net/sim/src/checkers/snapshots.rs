@@ -10,7 +10,7 @@ use crate::plan::Disk;
 /// What a snapshot may take beside the writing of its data. That covers the slowest sync.
 const SLACK_US: u64 = 1_500 * MS;
 /// How long one waits for the writes to flash.
-const FLUSH_US: u64 = 2_000 * MS;
+const FLUSH_US: u64 = 10_000 * MS;
 
 /// The snapshots of one process.
 #[derive(Default)]

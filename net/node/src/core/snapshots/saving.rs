@@ -159,6 +159,11 @@ fn end(state: &mut State, result: Result<Occasion, String>, dispatcher: &Dispatc
         Ok(_) => {
             (state.replaceable, state.is_unused) = (id, false);
             state.stats.saves_count += 1;
+            dispatcher
+                .process()
+                .flash
+                .iter()
+                .for_each(|flash| flash.tier.log.note_snapshot_saved());
         }
         Err(failure) => {
             tracing::error!("cannot save a snapshot: {failure}");
