@@ -180,6 +180,14 @@ impl IncomingCuts {
         self.has_queued[shard.index()].load(SeqCst)
     }
 
+    /// When the next batch of a shard's queue was sent, and its length.
+    pub(crate) fn peek(&self, shard: ShardIndex) -> Option<(u64, usize)> {
+        lock(&self.state).queues[shard.index()]
+            .batches
+            .front()
+            .map(|batch| (batch.sent_ms, batch.entries.len()))
+    }
+
     /// Applies the next batch of a shard's queue. False if there is none.
     pub(crate) fn apply_next(&self, shard: &mut Shard, now: Now) -> bool {
         if !self.has_queued(shard.index()) {

@@ -8,6 +8,7 @@ use super::Dispatcher;
 use super::time_slice::SLICE_US;
 use super::waits::Wake;
 use crate::cuts::Pressure;
+use crate::host::ConnectionId;
 use crate::locks::lock;
 use crate::shards::token::Tokens;
 
@@ -68,18 +69,24 @@ impl Dispatcher<'_> {
     }
 
     /// Applies what is queued for this core's shard, for one time slice. True if there is more.
-    pub(super) fn apply_cuts(&self, shard: &mut Shard) -> bool {
+    pub(super) fn apply_cuts(&mut self, shard: &mut Shard) -> bool {
         let (cuts, mut until_us) = (&self.process.incoming_cuts, None);
-        if shard.checks_writes() && cuts.has_queued(self.own) && shard.batch_awaits_room(self.now())
-        {
-            return true;
-        }
-        while cuts.apply_next(shard, self.now()) && cuts.has_queued(self.own) {
-            let now_us = self.host().clock_us();
-            if now_us >= *until_us.get_or_insert(now_us + SLICE_US)
-                || shard.batch_awaits_room(self.now())
+        while cuts.has_queued(self.own) {
+            if shard.checks_writes()
+                && let Some((sent_ms, bytes)) = cuts.peek(self.own)
+                && self.holds_batch(
+                    (bytes, self.now().time.0.saturating_sub(sent_ms)),
+                    shard,
+                    ConnectionId::NOBODY,
+                )
             {
-                return true;
+                break;
+            }
+            if cuts.apply_next(shard, self.now()) && cuts.has_queued(self.own) {
+                let now_us = self.host().clock_us();
+                if now_us >= *until_us.get_or_insert(now_us + SLICE_US) {
+                    return true;
+                }
             }
         }
         false

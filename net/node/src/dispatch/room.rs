@@ -4,16 +4,20 @@ use std::collections::BTreeMap;
 
 use fulmar_commands::table::{CommandId, Flags, Scope};
 use fulmar_engine::{Database, Key, Lag, Time};
-use fulmar_shard::{ShardIndex, ShardMask};
+use fulmar_shard::{Shard, ShardIndex, ShardMask};
 
 use super::Dispatcher;
 use super::halt::{Attempt, Event};
 use super::prepare::Command;
+use super::waits::Wake;
+use crate::host::ConnectionId;
 use crate::shards::token::Tokens;
 
 /// After this wait a write comes before new ones, so that a bulk load does not starve others.
 const PREFERRED_MS: u64 = 4;
 const WAIT_MS_MAX: u64 = 1_000;
+/// How late a batch of replication may get. After a little more its primary would take this node for dead.
+const LATE_MS_MAX: u64 = 400;
 /// All writes that have waited for one key try again within this time.
 const RETRY_MS: u64 = 5;
 /// These need no room if their key has a plain string of at least their own length.
@@ -130,6 +134,21 @@ impl Dispatcher<'_> {
             lag.unwrap_or(Lag::None),
             self.clock.now().time,
         )
+    }
+
+    /// Whether a batch of replication waits, which has this length and is so late. If so, `waiting` is woken soon.
+    pub(crate) fn holds_batch(
+        &mut self,
+        (bytes, late_ms): (usize, u64),
+        shard: &mut Shard,
+        waiting: ConnectionId,
+    ) -> bool {
+        let waits =
+            shard.prepare_write(None, bytes, self.now()) > Lag::None && late_ms < LATE_MS_MAX;
+        if waits {
+            self.wait(Wake::Disk, waiting);
+        }
+        waits
     }
 
     /// For a long value that is about to be received into its shard.

@@ -6,7 +6,6 @@ use fulmar_cluster::ShardIndex;
 use fulmar_cluster::replication::{
     Control, ControlSink, Header, Replication, Verdict, decode_control,
 };
-use fulmar_engine::Lag;
 use fulmar_protocol::node::Goodbye;
 use fulmar_shard::Access;
 
@@ -25,8 +24,6 @@ const AHEAD_MS_MAX: u64 = 2_000;
 
 /// How late a batch may get while its shard makes room by compressing. A quarter of `--max-replica-lag-ms` is a bound, too.
 const HELD_MS_MAX: u64 = 200;
-/// The same while it waits for flash or a dictionary. After a little more its primary would take it for dead.
-const ROOM_HELD_MS_MAX: u64 = 400;
 
 impl InboundNodeSession {
     /// The header at the front of `input`, and the shard for which it is, whose token is then held.
@@ -85,15 +82,12 @@ impl InboundNodeSession {
             Ok(opened) => opened,
             Err(stop) => return stop,
         };
-        if context
-            .tokens
-            .shard(shard)
-            .prepare_write(None, input.len(), context.dispatcher.now())
-            > Lag::None
-            && late_ms < ROOM_HELD_MS_MAX
-        {
+        if context.dispatcher.holds_batch(
+            (input.len(), late_ms),
+            context.tokens.shard(shard),
+            context.id,
+        ) {
             self.lateness.note_held(context.now());
-            context.dispatcher.wait(Wake::Disk, context.id);
             return Some(Stop::Wait);
         }
         context.dispatcher.note_written(shard);
