@@ -115,10 +115,13 @@ impl Cache {
     /// The least effort with which older strings can be improved now.
     pub fn pass_effort(&self) -> Option<Effort> {
         // The first two need the lists to grow only at their heads, and strays are looked for by a pass of their own.
-        let backlog =
-            self.compression.backlog.as_ref().filter(|_| {
-                self.sweep.is_none() && self.unsorted.is_none() && !self.has_strays()
-            })?;
+        self.owed_effort()
+            .filter(|_| self.sweep.is_none() && self.unsorted.is_none() && !self.has_strays())
+    }
+
+    /// The same, now or later.
+    pub fn owed_effort(&self) -> Option<Effort> {
+        let backlog = self.compression.backlog.as_ref()?;
         [Effort::Fast, Effort::Thorough]
             .into_iter()
             .find(|&effort| {

@@ -44,7 +44,7 @@ impl Report {
             evictable: cache.evictable_bytes(),
             saved: cache.saved_bytes(),
             values: cache.stats().value_bytes,
-            has_pass: cache.pass_effort() == Some(Effort::Fast),
+            has_pass: cache.owed_effort() == Some(Effort::Fast) || cache.has_strays(),
             shares: Default::default(),
         };
         for (id, _) in cache.shares().iter() {
