@@ -6,8 +6,8 @@ use super::BLOCK_BYTES;
 
 /// The longest record fits into this.
 const UNIT_BYTES: u64 = (1 << 20) + BLOCK_BYTES as u64;
-/// A growing file gets more regions of one unit up to the second count. Then they grow to eight units, so that long records waste
-/// little. The last count fits the header.
+/// The fewest regions, the usual number, and the most that fit the header. While the usual number allows it, a region has up to eight
+/// units, so that long records waste little.
 const COUNTS: [u64; 3] = [15, 128, 1_000];
 
 #[derive(Clone, Copy, Debug)]
@@ -25,7 +25,8 @@ impl Grid {
     pub(super) fn new(file_bytes: u64) -> Self {
         let bytes = file_bytes - BLOCK_BYTES as u64;
         let units_count = bytes / UNIT_BYTES;
-        let count = (units_count / 8).clamp(units_count.clamp(COUNTS[0], COUNTS[1]), COUNTS[2]);
+        let count =
+            (units_count / (units_count / COUNTS[1]).clamp(1, 8)).clamp(COUNTS[0], COUNTS[2]);
         Self {
             bytes,
             region_bytes: bytes / count / BLOCK_BYTES as u64 * BLOCK_BYTES as u64,

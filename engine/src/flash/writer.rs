@@ -14,7 +14,9 @@ use crate::Lag;
 const MEMORY_DIVISOR: usize = 8;
 /// At 80 MB/s, this much bridges a disk that stalls for 0.4 s.
 const MEMORY_BYTES_MAX: usize = 32 << 20;
-/// That has room for so many of the usual length: at least, and at most.
+/// One write of the longest string can displace two of them. This is in a shard's fixed memory.
+const OVERDRAFT_BYTES: usize = 1 << 20;
+/// The segments' memory has room for so many of the usual length: at least, and at most.
 const SEGMENTS: (usize, usize) = (16, 512);
 const SEGMENT_BYTES_MAX: usize = 512 << 10;
 /// The open segments of all caches take at most this fraction of a region.
@@ -193,7 +195,7 @@ impl Writer {
         let bytes = record::HEADER_BYTES + stored_len;
         self.fits_open(Stream::New, bytes)
             || self.log.has_credit()
-                && self.used_bytes + bytes.max(self.segment_bytes) <= self.bytes_max
+                && self.used_bytes < self.bytes_max + OVERDRAFT_BYTES
                 && self.log.ask_for_room() >= bytes as u64
     }
 
