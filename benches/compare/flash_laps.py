@@ -19,7 +19,7 @@ from flash_cost import LENGTHS, Subject
 from pymemcache.client.base import Client
 
 BATCH = 100
-TTL_SECONDS = 75
+TTL_SECONDS = 30
 
 
 class Traffic:

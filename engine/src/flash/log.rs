@@ -21,6 +21,8 @@ pub struct LogConfig {
     pub ring_head: u64,
     /// Another number at each start.
     pub random: u64,
+    /// Writes have a limit.
+    pub is_rationed: bool,
     /// The caches that will use it.
     pub caches_count: usize,
     /// The most dictionaries that its records may need.
@@ -39,7 +41,7 @@ pub struct Log {
     pub credit: AtomicI64,
     /// Whether plain strings may be compressed.
     pub compresses: AtomicBool,
-    pub(super) config: LogConfig,
+    pub(crate) config: LogConfig,
     pub(super) dictionaries: Copies,
     pub(crate) regions: Arc<Regions>,
     state: Mutex<(Space, Planner)>,

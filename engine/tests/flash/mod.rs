@@ -81,10 +81,9 @@ fn the_second_read_brings_a_value_back() {
 }
 
 #[test]
-fn short_protected_and_expiring_values_stay_away() {
+fn short_and_protected_values_stay_away() {
     let cases = [
         (Eviction::Lru, 511, LATER),
-        (Eviction::Lru, 900, Expiry::At(Time(59_000))),
         (Eviction::VolatileLru, 900, Expiry::Never),
         (Eviction::Never, 900, LATER),
     ];

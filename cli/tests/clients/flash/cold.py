@@ -34,8 +34,8 @@ def write(link, numbers, *options):
 
 
 def push_out(link):
-    """Sends all older values to flash. The new ones expire too soon to follow them."""
-    send_all(link, [("SET", f"pusher:{number}", b"p" * 8_000, "EX", 50) for number in range(MEMORY // 5_000)])
+    """Sends all older values to flash. The new ones have keys that are too long to follow them."""
+    send_all(link, [("SET", f"pusher:{number:0250}", b"p" * 8_000, "EX", 50) for number in range(MEMORY // 5_000)])
 
 
 def present(link, numbers):

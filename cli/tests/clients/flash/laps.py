@@ -60,7 +60,7 @@ def a_lower_limit_and_long_values_wait_for_the_disk(context):
         write(link, range(COUNT))
         link.ok("CONFIG", "SET", "maxmemory", "40mb")
         wait_until(lambda: info(link, "used_memory") <= 41 << 20, 20, "the limit holds")
-        send_all(link, (("SET", f"long:{number}", value(number, 1 << 20)) for number in range(80)))
+        send_all(link, (("SET", f"long:{number}", value(number, 1 << 20), "EX", 55) for number in range(80)))
         require(link.ok("DBSIZE") == COUNT + 80, f"{link.ok('DBSIZE')} keys are left")
 
 

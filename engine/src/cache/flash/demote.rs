@@ -9,7 +9,7 @@ use crate::probe::{self, Evicted};
 use crate::slab::{Bin, ClassId, Handle};
 use crate::{Attributes, Expiry, ItemValue, Key, Time};
 
-/// A string that expires sooner is not worth a write.
+/// A string that expires sooner is not worth a write, where these have a limit.
 const LIFE_MS_MIN: u64 = 60_000;
 
 impl Cache {
@@ -59,11 +59,16 @@ impl Cache {
     /// False if a victim has to be evicted.
     #[inline(never)]
     pub(in crate::cache) fn demote_victim(&mut self, handle: Handle) -> bool {
+        let life_ms_min = if self.tier().log.config.is_rationed {
+            LIFE_MS_MIN
+        } else {
+            1
+        };
         let item = self.item(handle);
         item.value().len() >= *FLASH_VALUE_BYTES.start()
             && item
                 .deadline()
-                .is_none_or(|at| at.0.saturating_sub(self.latest.0) >= LIFE_MS_MIN)
+                .is_none_or(|at| at.0.saturating_sub(self.latest.0) >= life_ms_min)
             && self.demote(handle).is_some()
     }
 

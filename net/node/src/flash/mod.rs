@@ -115,6 +115,7 @@ impl OpenedFlash {
                     .filter(|&(id, _)| id == header.id)
                     .map_or(0, |(_, head)| head),
                 random: host.random(),
+                is_rationed: config.write_limit.is_some(),
                 caches_count: all.shards.into(),
                 dictionaries_max: dictionaries_max.max(2),
                 exempt_prefixes: all.compression_exempt.clone(),
