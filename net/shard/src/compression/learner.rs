@@ -67,6 +67,8 @@ pub(super) struct Outlook {
     /// Writes must ask whether to compress first. Otherwise one does after so many bytes.
     pub(super) checks_writes: bool,
     pub(super) unchecked_bytes: u64,
+    /// What should stay free during a lesson, for its tables and for the first pages of compressed strings.
+    pub(super) margin_bytes: usize,
     /// Its part of the memory of dictionaries and codebooks.
     pub(super) shared_bytes: usize,
 }
@@ -204,6 +206,7 @@ impl Learner {
             plan: state.plan.clone(),
             pressures,
             awaited,
+            margin_bytes: room.tight_bytes(self.budget.limit()) / 8 * 7,
             checks_writes: state.plan.is_some()
                 || awaited.is_some()
                 || pressures.contains(&Pressure::Refusing),

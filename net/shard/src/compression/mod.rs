@@ -29,6 +29,8 @@ use crate::{HotKey, Now, Shard, Writes};
 /// After so many new bytes the shard is watched for this long, since more are likely to follow.
 const BURST_BYTES: u64 = 64 << 10;
 const WATCH_MS: u64 = 500;
+/// A shard counts as full for so long after an eviction.
+const EVICTING_MS: u64 = 60_000;
 /// With more than this in its queue, a shard is behind.
 const QUEUED_BYTES_MAX: usize = 256 << 10;
 
@@ -66,6 +68,9 @@ pub(crate) struct Compression {
     watched_until: Time,
     /// A write has reviewed it, and its core has yet to look.
     has_news: bool,
+    /// The engine's count of victims, and until when that counts as rising. These stand still while a lesson is awaited.
+    victims_count: u64,
+    evicts_until: Time,
 }
 
 impl Compression {
@@ -111,6 +116,8 @@ impl Shard {
             written_bytes: 0,
             watched_until: Time(0),
             has_news: false,
+            victims_count: self.cache.victims_count(),
+            evicts_until: Time(0),
         }));
     }
 
@@ -281,6 +288,12 @@ impl Shard {
                 Some(_) => self.cache.begin_compressing(),
                 None => self.cache.end_compressing(),
             }
+        }
+        let victims_count = self.cache.victims_count();
+        if outlook.awaited.is_none()
+            && std::mem::replace(&mut own.victims_count, victims_count) != victims_count
+        {
+            own.evicts_until = Time(now.0 + EVICTING_MS);
         }
         let (checks_writes, unchecked_bytes) = (outlook.checks_writes, outlook.unchecked_bytes);
         self.cache.set_dictionary_bytes(outlook.shared_bytes);

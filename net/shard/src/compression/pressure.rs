@@ -135,7 +135,7 @@ impl<'a> Room<'a> {
             .saturating_sub(self.shares.usage().bytes_of(share))
     }
 
-    fn tight_bytes(&self, limit: usize) -> usize {
+    pub(super) fn tight_bytes(&self, limit: usize) -> usize {
         (TIGHT_BYTES * self.budget.shards_count()).min(limit / TIGHT_DIVISOR)
     }
 }

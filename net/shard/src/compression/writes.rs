@@ -114,6 +114,15 @@ impl Shard {
             share.is_none_or(|share| of.contains(share)) && (is_training || is_refusing)
         });
 
+        // In a cache that evicts anyway, a few more items are not worth a stall.
+        let has_kept_all = now.time >= self.compression.as_ref()?.evicts_until;
+        if awaits_lesson
+            && has_kept_all
+            && bytes >= *COMPRESSED_BYTES.start()
+            && self.cache.lacks_room(key, outlook.margin_bytes)
+        {
+            return Some(Lag::Much);
+        }
         let left_bytes = if is_refusing { 0 } else { LEFT_BYTES_MAX };
         let has_backlog = self.pay_for(bytes, left_bytes) || is_refusing && self.has_fast_pass();
         Some(match () {
