@@ -1,6 +1,7 @@
 """What fits compressed stays, however fast it is written."""
 
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 from checks import check
 from compressed.values import FILLING, MEMORY, ONCE, info, require_all, value
@@ -49,3 +50,14 @@ def when_a_limit_is_lowered(context):
             link.ok(*command)
             wait_until(lambda: info(link, "used_memory") <= 24 << 20, 30, "the limit holds")
             require_all(link, "one", FILLING)
+
+
+@check(timeout=120, **ONCE)
+def through_many_connections(context):
+    def load(start):
+        with Connection(server.port, 60) as own:
+            pipe(own, "one", MANY[start::30])
+
+    with context.serve(max_memory="96MiB", compression=None) as server, Connection(server.port) as link, ThreadPoolExecutor(30) as pool:
+        list(pool.map(load, range(30)))
+        require(link.ok("DBSIZE") == len(MANY), f"{link.ok('DBSIZE')} keys are left")

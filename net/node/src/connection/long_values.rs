@@ -16,6 +16,8 @@ use crate::wire::pool::Pool;
 const HEAD_BYTES_MAX: usize = 4 * 1_024;
 /// The same while memory is tight. Otherwise a receive goes on until it is cancelled, and can bring megabytes.
 const TIGHT_BYTES_MAX: usize = 32 * 1_024;
+/// A client that has sent half of that at once counts as a bulk load for so long.
+const BULK_MS: u64 = 10_000;
 /// The most bytes behind a value that are received with it: the end of its command.
 const TAIL_BYTES_MAX: usize = 512;
 /// After this many receives without a long value, the connection counts as an ordinary one again.
@@ -31,6 +33,8 @@ pub(super) struct LongValues {
     remembered: u8,
     /// The last receive filled the buffer, and all of it has been used.
     has_more: bool,
+    /// Until then it counts as a bulk load.
+    bulk_until_ms: u64,
 }
 
 impl Connection {
@@ -41,6 +45,19 @@ impl Connection {
             0 => (is_memory_tight && self.service.is_for_clients()).then_some(TIGHT_BYTES_MAX),
             _ => Some(HEAD_BYTES_MAX),
         }
+    }
+
+    /// Notes the length of a receive, whether it is parsed or not.
+    #[inline]
+    pub(super) fn note_bulk(&mut self, bytes_count: usize) {
+        if bytes_count >= TIGHT_BYTES_MAX / 2 {
+            self.long_values.bulk_until_ms = self.progress_at.0 + BULK_MS;
+        }
+    }
+
+    /// Whether it would pile up input if its writes had to wait.
+    pub(crate) fn is_bulk(&self) -> bool {
+        self.progress_at.0 < self.long_values.bulk_until_ms
     }
 
     /// Notes that `bytes_count` bytes were received into a buffer.

@@ -157,6 +157,7 @@ impl Connection {
     ) -> Progress {
         let now = dispatcher.now().time;
         self.progress_at = now;
+        self.note_bulk(received.len());
         if let Some(nodes) = dispatcher.nodes_mut()
             && self.input.is_empty()
             && !self.session.has_pending()

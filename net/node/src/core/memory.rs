@@ -17,6 +17,11 @@ impl<B: Backend> Core<'_, B> {
         if self.dispatcher.memory.is_waiting {
             self.dispatcher.wait(Wake::Disk, ConnectionId::NOBODY);
         }
+        if std::mem::take(&mut self.dispatcher.memory.must_limit_input) {
+            for id in self.connections.ids() {
+                self.settle(id);
+            }
+        }
         if std::mem::take(&mut self.dispatcher.memory.must_shed) {
             self.shed();
         }

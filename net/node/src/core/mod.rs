@@ -496,7 +496,9 @@ impl<'n, B: Backend> Core<'n, B> {
             return self.move_away(id, core);
         }
         let wanted = connection.wants_input();
-        let once = connection.receive_bytes_max(self.dispatcher.memory.is_tight());
+        let memory = &self.dispatcher.memory;
+        let once = connection
+            .receive_bytes_max(memory.is_tight() || memory.holds_writers && connection.is_bulk());
         match (connection.receive, wanted, once) {
             (Receive::Idle, true, Some(bytes_max)) => {
                 (connection.receive, connection.cancelling) = (Receive::Once, false);

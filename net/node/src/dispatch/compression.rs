@@ -116,6 +116,7 @@ impl Dispatcher<'_> {
             .holds_back_syncs
             .store(shard.holds_back_syncs(now), Relaxed);
 
+        self.memory.set_holds_writers(shard.checks_writes());
         let activity =
             stats.hits + stats.misses + stats.sets + self.counters().received_bytes.get();
         let decision = self.compression.decide(demand, activity, start);

@@ -39,6 +39,12 @@ pub(crate) struct Memory<'n> {
     pub(crate) is_full: bool,
     /// Clients may have to be disconnected.
     pub(crate) must_shed: bool,
+    /// Writes may have to wait for flash or compression, so the input of bulk loads must stay in their sockets.
+    pub(crate) holds_writers: bool,
+    /// That or [`is_tight`](Self::is_tight) has become true, so the receives without a limit must be looked at.
+    pub(crate) must_limit_input: bool,
+    /// They were, and no tick has seen it relaxed since.
+    has_limited_input: bool,
 }
 
 impl<'n> Memory<'n> {
@@ -55,6 +61,9 @@ impl<'n> Memory<'n> {
             is_waiting: false,
             is_full: false,
             must_shed: false,
+            holds_writers: process.flash.is_some(),
+            must_limit_input: false,
+            has_limited_input: false,
         }
     }
 
@@ -74,13 +83,14 @@ impl<'n> Memory<'n> {
     /// Updates the memory that is used for other nodes.
     pub(super) fn account_nodes(&mut self, bytes: usize) {
         if bytes != self.nodes_bytes {
-            self.account(self.nodes_bytes, bytes);
-            self.nodes_bytes = bytes;
+            let before = std::mem::replace(&mut self.nodes_bytes, bytes);
+            self.account(before, bytes);
         }
     }
 
     /// To be called once a tick.
     pub(crate) fn tick(&mut self) {
+        self.has_limited_input &= self.is_tight();
         self.tell_budget();
     }
 
@@ -96,6 +106,9 @@ impl<'n> Memory<'n> {
     #[cold]
     fn tell_budget(&mut self) {
         self.told_bytes = self.connection_bytes;
+        self.must_limit_input |= self.holds_writers
+            && self.is_tight()
+            && !std::mem::replace(&mut self.has_limited_input, true);
         self.charge.set(self.bytes());
         let counters = &self.process.thread(self.own.index()).counters;
         counters.connection_bytes.set(self.connection_bytes as u64);
@@ -107,6 +120,12 @@ impl<'n> Memory<'n> {
     #[inline]
     pub(crate) fn is_tight(&self) -> bool {
         self.connection_bytes - self.nodes_bytes > OVERDRAFT_BYTES_MAX / 2
+    }
+
+    pub(super) fn set_holds_writers(&mut self, holds: bool) {
+        if !std::mem::replace(&mut self.holds_writers, holds) && holds {
+            (self.must_limit_input, self.is_short) = (true, true);
+        }
     }
 
     /// Whether the core must not sleep.
