@@ -9,7 +9,7 @@ use fulmar_cluster::replication::{
     Elements, EncodedRecency, ItemHead, ItemView, LogOffset, MergeStore, Pinned, StageId, Stamp,
     Store, Wanted,
 };
-use fulmar_engine::{Arrival, Cache, Expiry, Item, Key, KeyHasher, Recency, Time};
+use fulmar_engine::{Arrival, Cache, Expiry, Item, Key, KeyHasher, Recency, Time, probe};
 
 use super::fetches::Wish;
 use super::names::{Labels, Names, WHOLE_DATABASES_COUNT};
@@ -274,6 +274,9 @@ impl Store for ShardStore<'_> {
         let is_stored = self
             .record(ttl_ms, attributes)
             .is_some_and(|record| record.store_string(&key, value, self.cache, self.time));
+        if !is_stored && self.cache.may_lose(&key, ttl_ms.is_some()) {
+            probe::report_loss(key.bytes(), probe::Loss::Value);
+        }
         self.end_write(&key, is_stored, stamp, Effect::Whole);
         is_stored
     }
