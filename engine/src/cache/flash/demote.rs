@@ -148,7 +148,7 @@ impl Cache {
             return self.slab.allocate(bin);
         }
         self.slab.allocate(bin).or_else(|| {
-            self.can_restore_reserve()
+            (self.can_restore_reserve() || self.grow_limit(self.last_need_of(bin.share)))
                 .then(|| self.slab.allocate_beyond(bin))?
         })
     }

@@ -340,6 +340,8 @@ impl Budget {
         if (WIDE_VALUE_BYTES..self.limit()).contains(&len)
             && self.shards_count() > 1
             && !self.keeps_items()
+            // It has waited for the write buffers of its own shard only.
+            && !(0..self.shards_count()).any(|place| held.engine(place).is_some_and(|cache| cache.flash_stats().items > 0))
         {
             // Without success the shard makes room itself.
             let _ = self.make_room(WIDE_VALUE_BYTES.cast_signed() / 4, usize::MAX, held);
