@@ -88,12 +88,12 @@ pub(super) const STUBS_SHARE_MAX: f64 = 0.5;
 /// The CPU of a read from flash, and of each byte that is read or written. `benches/compare/flash_cost.py`.
 pub(super) const FLASH_READ_US: f64 = 25.0;
 pub(super) const FLASH_BYTE_US: f64 = 0.001;
-/// The share of the reads from flash whose value comes back into memory, and has to be written again later: the same run.
+/// The share of the reads from flash whose value comes back into memory, and has to be written again later. This is an estimate.
 pub(super) const REWRITTEN_SHARE: f64 = 0.015;
 /// The highest planned use of a flash file. It evicts from 75 % on.
 pub(super) const FLASH_SHARE_MAX: f64 = 0.7;
 
-/// How often a value is written, with compaction, if this share of the file is live and overwrites are random. `benches/compare/flash_laps.py`.
+/// How often a value is written, with compaction, if this share of the file is live and overwrites are random. This is a model.
 pub(super) fn write_amplification(used_share: f64) -> f64 {
     (0.5 / (0.92 - used_share.min(FLASH_SHARE_MAX))).max(1.0)
 }
