@@ -1,10 +1,10 @@
 //! The copies of all ranges at home on one core.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::copy::{RangeCopy, State};
 use super::limits::{REFILLED_DIVISOR, REFILLED_MIN};
-use crate::{HomeTable, RANGES_COUNT, Range, Seq, ShardIndex};
+use crate::{HomeTable, NodeId, RANGES_COUNT, Range, Seq, ShardIndex};
 
 /// The copies of all ranges at home on one core.
 #[derive(Debug)]
@@ -13,13 +13,20 @@ pub(super) struct Copies {
     list: Vec<RangeCopy>,
     /// Ranges whose copies are being dropped, in this order, each once. Some may be empty already.
     emptying: VecDeque<Range>,
-    /// Outdated copies that wait for their turn, each once, and those whose turn it is.
-    outdated: VecDeque<Range>,
-    refilled: Vec<Range>,
+    /// By primary, so that the copies of a dead one get no turn.
+    refills: BTreeMap<NodeId, Refill>,
     /// When the last item of a full sync came.
     pub(super) filled_at: Option<crate::Time>,
     /// A primary has flushed all databases of one of them.
     pub(super) was_flushed: bool,
+}
+
+/// The outdated copies that one primary is to fill anew.
+#[derive(Debug, Default)]
+struct Refill {
+    /// Each is listed once.
+    waiting: VecDeque<Range>,
+    emptied: Vec<Range>,
 }
 
 /// Marks a range that is at home on another core.
@@ -38,8 +45,7 @@ impl Copies {
             places,
             list,
             emptying: VecDeque::new(),
-            outdated: VecDeque::new(),
-            refilled: Vec::new(),
+            refills: BTreeMap::new(),
             filled_at: None,
             was_flushed: false,
         }
@@ -93,43 +99,51 @@ impl Copies {
 
     /// Gives up a copy that its primary can't continue. A stale one may be the only other copy, so it waits for its turn.
     pub(super) fn give_up(&mut self, range: Range) {
-        let is_of_use = |copy: &&mut RangeCopy| {
-            copy.is_stale() && copy.is_restorable() && copy.source().is_some()
-        };
-        let Some(copy) = self.get_mut(range).filter(is_of_use) else {
-            return self.begin_emptying(range);
-        };
-        copy.state = State::Outdated;
-        if !self.outdated.contains(&range) {
-            self.outdated.push_back(range);
+        if let Some(copy) = self.get_mut(range)
+            && let Some(primary) = primary_of(copy)
+            && copy.is_stale()
+            && copy.is_restorable()
+        {
+            copy.state = State::Outdated;
+            let waiting = &mut self.refills.entry(primary).or_default().waiting;
+            if !waiting.contains(&range) {
+                waiting.push_back(range);
+            }
+        } else {
+            self.begin_emptying(range);
         }
     }
 
     #[inline]
     pub(super) fn has_outdated(&self) -> bool {
-        !self.outdated.is_empty()
+        !self.refills.is_empty()
     }
 
-    /// Begins to empty the next outdated copies, or all if their memory is needed.
+    /// Begins to empty the next outdated copies of the primaries that have filled the last ones, or all if their memory is needed.
     #[cold]
     pub(super) fn empty_outdated(&mut self, lacks_room: bool) {
-        let mut refilled = std::mem::take(&mut self.refilled);
-        refilled.retain(|&range| {
-            self.get(range)
-                .is_some_and(|copy| !copy.is_complete() && copy.source().is_some())
-        });
-        while (lacks_room || refilled.len() < REFILLED_MIN.max(self.count() / REFILLED_DIVISOR))
-            && let Some(range) = self.outdated.pop_front()
-        {
-            if self
-                .get(range)
-                .is_some_and(|copy| copy.state == State::Outdated)
+        let emptied_max = REFILLED_MIN.max(self.count() / REFILLED_DIVISOR);
+        let mut refills = std::mem::take(&mut self.refills);
+        refills.retain(|&primary, Refill { waiting, emptied }| {
+            let follows = |copy: &RangeCopy| primary_of(copy) == Some(primary);
+            emptied.retain(|&range| {
+                self.get(range)
+                    .is_some_and(|copy| follows(copy) && !copy.is_complete())
+            });
+            while (lacks_room || emptied.len() < emptied_max)
+                && let Some(range) = waiting.pop_front()
             {
-                self.begin_emptying(range);
-                refilled.push(range);
+                if self
+                    .get(range)
+                    .is_some_and(|copy| follows(copy) && copy.state == State::Outdated)
+                {
+                    self.begin_emptying(range);
+                    emptied.push(range);
+                }
             }
-        }
-        self.refilled = refilled;
+            !emptied.is_empty()
+        });
+        self.refills = refills;
     }
 
     /// The copy that is being dropped.
@@ -160,5 +174,51 @@ impl Copies {
         {
             copy.floor = copy.floor.max(seq);
         }
+    }
+}
+
+fn primary_of(copy: &RangeCopy) -> Option<NodeId> {
+    Some(copy.source()?.core.node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Copies, REFILLED_DIVISOR, primary_of};
+    use crate::replication::copy::Assignment;
+    use crate::replication::{Address, History, RemoteCore};
+    use crate::{HomeTable, Incarnation, NodeId, Range, Seq, ShardIndex};
+
+    #[test]
+    fn the_copies_of_a_dead_primary_stay_while_another_fills_its_own() {
+        let mut copies = Copies::new(&HomeTable::even(1), ShardIndex(0));
+        for range in Range::all() {
+            let core = RemoteCore {
+                node: NodeId((range.index() % 2).into()),
+                core: ShardIndex(0),
+            };
+            let copy = copies.get_mut(range).expect("all are at home here");
+            copy.restore(History::default(), Seq(1), Seq(1));
+            copy.assignment = Assignment::Learner {
+                source: Address {
+                    core,
+                    incarnation: Incarnation(1),
+                },
+            };
+            copies.give_up(range);
+        }
+        let mut filled_count = 0;
+        for _ in 0..REFILLED_DIVISOR {
+            copies.empty_outdated(false);
+            for copy in copies
+                .iter_mut()
+                .filter(|copy| copy.is_emptying() && primary_of(copy) == Some(NodeId(1)))
+            {
+                copy.restore(History::default(), Seq(2), Seq(2));
+                filled_count += 1;
+            }
+            let lost = copies.iter().filter(|copy| !copy.is_complete());
+            assert_eq!(lost.count(), copies.count() / REFILLED_DIVISOR);
+        }
+        assert_eq!(filled_count, copies.count() / 2);
     }
 }

@@ -151,7 +151,7 @@ pub const MERGE_RESEND_MS: u64 = 50;
 pub const MERGE_RESEND_MS_MAX: u64 = 1_000;
 /// How long the end of a merge waits for the replicas. One without room may never catch up.
 pub const MERGE_CONFIRM_MS_MAX: u64 = 5_000;
-/// Of a core's stale copies that need a full sync, this fraction is emptied at a time.
+/// Of a core's stale copies that need a full sync, this fraction is emptied at a time for each primary.
 pub const REFILLED_DIVISOR: usize = 64;
 /// At least so many are, to keep their primaries busy.
 pub const REFILLED_MIN: usize = 4;

@@ -9,7 +9,11 @@ use fulmar_engine::Time;
 
 use super::timeline::Timeline;
 use super::{Case, Excuse, Verdict, require};
+use crate::kernel::MS;
 use crate::world::Process;
+
+/// For so long the last messages of a dead primary can end a full sync, which gives an outdated copy its turn to be emptied.
+const IN_FLIGHT_US: u64 = 100 * MS;
 
 pub(crate) fn witnesses() -> impl Iterator<Item = String> {
     (0..64).map(|number| format!("witness:{number}"))
@@ -19,15 +23,22 @@ pub(crate) fn witnesses() -> impl Iterator<Item = String> {
 pub(crate) struct Losses {
     /// Some node has counted lost ranges, or has said at its exit that it gave some up.
     pub(crate) is_reported: bool,
-    pub(crate) has_drained_into_smaller: bool,
+    /// A node has said so while a smaller one was left, which may have evicted its keys.
+    pub(crate) is_crowding_reported: bool,
     pub(crate) is_snapshot_damaged: bool,
     /// When all copies and snapshots had the witnesses.
     pub(crate) written_at: Option<u64>,
     /// The witnesses that were seen in a complete copy since a process last ended: on which machine, and when.
-    pub(crate) seen: BTreeMap<String, (usize, u64)>,
+    seen: BTreeMap<String, (usize, u64)>,
+    last_death_at: u64,
 }
 
 impl Losses {
+    pub(crate) fn note_death(&mut self, now: u64) {
+        self.seen.clear();
+        self.last_death_at = now;
+    }
+
     pub(crate) fn look_at(&mut self, machine: usize, process: &Process, now: u64) {
         let shards = process.shards().filter(|_| !process.node.is_loading());
         for mut shard in shards.filter_map(|index| process.node.take_shard(index)) {
@@ -41,11 +52,10 @@ impl Losses {
             );
             let is_here = |key: &String| {
                 let range = Range::of(key.as_bytes());
-                // An outdated copy can have its turn before its node notices that the primary has died.
                 complete.contains(range)
-                    && !shard
-                        .replication()
-                        .is_some_and(|one| one.is_outdated(range))
+                    && !shard.replication().is_some_and(|one| {
+                        one.is_outdated(range) && now < self.last_death_at + IN_FLIGHT_US
+                    })
                     && cache.peek(&cache.key(key.as_bytes()), Time(0)).is_some()
             };
             self.seen
@@ -57,6 +67,7 @@ impl Losses {
     pub(crate) fn check(&self, missing: &[String], timeline: &Timeline, now: u64) -> Verdict {
         let setup = &timeline.setup;
         let must_restore = setup.restores_protected_keys() && !self.is_snapshot_damaged;
+        let is_reported = self.is_reported || self.is_crowding_reported;
         let mut is_lost = false;
         for key in missing {
             let case = &Case::of_key(key, 0..now);
@@ -83,7 +94,7 @@ impl Losses {
                 require(is_lost, || {
                     format!("{key} is lost, although a copy of it has survived")
                 })?;
-                require(self.is_reported || !setup.is_cluster, || {
+                require(is_reported || !setup.is_cluster, || {
                     format!("{key} is lost, and no node has reported it")
                 })?;
             }
@@ -93,12 +104,11 @@ impl Losses {
             machines: 0,
             span: 0..now,
         };
-        // A drain also reports the keys that smaller nodes had no room for.
-        let has_drained_into_less = setup.is_memory_full && self.has_drained_into_smaller;
+        let is_crowded = setup.is_memory_full && !self.is_reported;
         require(
-            !self.is_reported
+            !is_reported
                 || is_lost
-                || timeline.excuse(Excuse::Evicted, all, has_drained_into_less)
+                || timeline.excuse(Excuse::Evicted, all, is_crowded)
                 || timeline.excuse(Excuse::IncompleteCopy, all, timeline.has_lost_copies(all)),
             || "a loss was reported, but there was none".to_owned(),
         )

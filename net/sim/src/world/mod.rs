@@ -314,15 +314,18 @@ impl World<'_> {
             process.view = Some(view);
         }
         if process.has_ended() {
-            self.scene.checkers().losses.is_reported |= process
+            if process
                 .node
                 .report_drain()
-                .is_some_and(|lost| lost.ranges > 0);
-            let memory_bytes = process.memory_bytes_max;
-            self.scene.checkers().losses.has_drained_into_smaller |= self.processes[..REFERENCE]
-                .iter()
-                .flatten()
-                .any(|other| other.memory_bytes_max < memory_bytes);
+                .is_some_and(|lost| lost.ranges > 0)
+            {
+                let (bytes, losses) = (process.memory_bytes_max, &mut self.scene.checkers().losses);
+                let mut others = self.processes[..REFERENCE].iter().flatten();
+                match others.any(|other| other.memory_bytes_max < bytes) {
+                    true => losses.is_crowding_reported = true,
+                    false => losses.is_reported = true,
+                }
+            }
             self.kill(machine, true);
         }
     }
@@ -403,7 +406,7 @@ impl World<'_> {
             self.scene.checkers().losses.is_reported |=
                 process.node.stats().cluster.lost_ranges > 0;
             drop(process);
-            self.scene.checkers().losses.seen.clear();
+            self.scene.checkers().losses.note_death(kernel.now());
             self.scene.checkers().timeline.stopped_at[machine] = Some(kernel.now());
         }
     }
