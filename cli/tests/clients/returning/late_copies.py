@@ -91,6 +91,24 @@ def a_file_with_unmerged_jobs_is_kept(context):
 
 
 @check(timeout=100, **ONCE)
+def a_merge_waits_until_its_file_is_marked_as_kept(context):
+    with saving_cluster(context, 3, replicas=0, eviction="noeviction") as cluster:
+        late, other, _ = by_role(cluster, "jobs")
+        write(late, [("RPUSH", "jobs", "old")])
+        go_on_without(cluster, late)
+        write(other, [("RPUSH", "jobs", "new")])
+        obstacle = f"{late.flags['snapshot_dir']}/cache.snapshot.keep.new"
+        os.mkdir(obstacle)
+        late.start()
+        wait_until(lambda: len(late.log_lines("cannot write")) > 1 or late.log_lines("keys are lost"), 30, "it tries again")
+        late.kill()
+        os.rmdir(obstacle)
+        bring_back(cluster, late)
+        with imported(context, cluster, kept_file(late)) as spare:
+            equal(spare.call("LRANGE", "jobs", 0, -1), [b"old"], "the kept file")
+
+
+@check(timeout=100, **ONCE)
 def unmerged_keys_that_were_only_in_memory_are_saved(context):
     with saving_cluster(context, 3, replicas=0, eviction="noeviction", max_memory="64MiB") as cluster:
         late, other, _ = by_role(cluster, "jobs")

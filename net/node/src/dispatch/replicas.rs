@@ -63,6 +63,13 @@ impl Dispatcher<'_> {
         if shard.replication().is_some_and(Replication::awaits_backup) {
             self.worker.back_up(shard, &self.process.snapshots, now);
         }
+        if shard
+            .replication()
+            .is_some_and(Replication::awaits_kept_snapshot)
+            && self.process.snapshots.keep_file(self.host())
+        {
+            shard.replicate(now, |replication, _| replication.note_snapshot_kept());
+        }
         self.has_unsent_writes |= self
             .nodes
             .as_mut()

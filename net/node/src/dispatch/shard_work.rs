@@ -31,7 +31,7 @@ pub(crate) struct ShardWorker {
     paused: Option<(Ballot, Vec<HandOver>)>,
     learners: Vec<(Range, Term)>,
     learners_checked_at: Time,
-    /// The shard's merges and its reasons to keep the snapshot, as they were last reported.
+    /// The shard's merges and its unmerged keys, as they were last reported.
     merges: (usize, u64),
     /// The number of the snapshot that its merges wait for.
     backup: Option<u64>,
@@ -58,7 +58,7 @@ impl ShardWorker {
     /// To be called after each step of the merges, before a snapshot can end without the copies that they have given up.
     #[inline]
     pub(crate) fn report_merges(&mut self, shard: &Shard, process: &Process) {
-        let (count, keeps_count) = shard.replication().map_or((0, 0), |one| {
+        let (count, unmerged_count) = shard.replication().map_or((0, 0), |one| {
             let is_awaited = process
                 .cluster
                 .as_ref()
@@ -68,20 +68,16 @@ impl ShardWorker {
             } else {
                 one.merges_count()
             };
-            (count, one.keeps_count())
+            (count, one.counts().unmerged_keys)
         });
-        if self.merges != (count, keeps_count) {
-            if self.merges.1 != keeps_count {
+        if self.merges != (count, unmerged_count) {
+            if self.merges.1 != unmerged_count {
                 process.snapshots.keep_file(&*process.host);
             }
             let counters = &process.cores[shard.index().index()].counters;
-            counters.unmerged_keys.set(
-                shard
-                    .replication()
-                    .map_or(0, |one| one.counts().unmerged_keys),
-            );
+            counters.unmerged_keys.set(unmerged_count);
             counters.merges.set(count as u64);
-            self.merges = (count, keeps_count);
+            self.merges = (count, unmerged_count);
         }
     }
 

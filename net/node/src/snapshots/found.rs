@@ -197,10 +197,11 @@ pub(super) fn mark_used(config: &SnapshotConfig, host: &dyn Host) {
     }
 }
 
-pub(super) fn write_mark(path: &Path, id: u64, host: &dyn Host) {
-    if let Err(error) = host.replace(path, &mark_of(id)) {
-        tracing::error!("cannot write {}: {error}", path.display());
-    }
+/// False if that has failed.
+pub(super) fn write_mark(path: &Path, id: u64, host: &dyn Host) -> bool {
+    host.replace(path, &mark_of(id))
+        .inspect_err(|error| tracing::error!("cannot write {}: {error}", path.display()))
+        .is_ok()
 }
 
 pub(crate) fn report_refusal(config: &SnapshotConfig, why: &str, host: &dyn Host) {

@@ -8,6 +8,7 @@
 pub(crate) mod attempt;
 pub(crate) mod early;
 pub(crate) mod found;
+mod keeping;
 pub(crate) mod load;
 pub(crate) mod stats;
 pub(crate) mod watchdog;
@@ -70,6 +71,8 @@ pub(crate) struct State {
     pub(super) saved_ranges: RangeSet,
     /// The file that is being closed must be kept.
     pub(super) keeps_closing: bool,
+    /// The id of a kept file whose mark could not be written, and when to try again.
+    pub(super) unmarked: Option<(u64, Time)>,
     /// The file was loaded, but the node has not served yet.
     pub(super) is_unused: bool,
     /// The id of the file that this process has written, or loaded whole. Any other must be kept.
@@ -151,6 +154,7 @@ impl Snapshots {
                 restored: None,
                 saved_ranges: RangeSet::EMPTY,
                 keeps_closing: false,
+                unmarked: None,
                 is_unused: false,
                 replaceable: None,
                 attempt: None,
@@ -332,32 +336,6 @@ impl Snapshots {
         let is_unused = std::mem::take(&mut lock(&self.state).is_unused);
         if let Some(config) = self.config.as_ref().filter(|_| is_unused) {
             found::mark_used(config, host);
-        }
-    }
-
-    /// The snapshot may have the only copies of some keys, so no later one may replace it.
-    pub(crate) fn keep_file(&self, host: &dyn Host) {
-        let mut state = lock(&self.state);
-        let Some(id) = state.replaceable.take() else {
-            return;
-        };
-        tracing::warn!(
-            "this node's snapshot may have keys that the cluster lacks. {}; `fulmar import` restores them",
-            found::KEPT
-        );
-        match &state.attempt {
-            Some(attempt) if attempt.is_closed() => state.keeps_closing = true,
-            Some(attempt) => attempt.file.keep_previous(),
-            None => {}
-        }
-        // Under the lock, so that no other core ends a merge before the mark is on the disk.
-        self.mark_kept(id, host);
-    }
-
-    /// Makes that hold after a crash too. It waits for the disk, but only once for each file that is kept.
-    pub(crate) fn mark_kept(&self, id: u64, host: &dyn Host) {
-        if let Some(config) = &self.config {
-            found::write_mark(&config.kept_file(), id, host);
         }
     }
 

@@ -51,9 +51,14 @@ impl Replication {
         };
     }
 
-    /// Rises whenever the node's present snapshot must be kept. That has to be on the disk before any message is sent.
+    /// Whether merges wait for [`note_snapshot_kept`](Self::note_snapshot_kept), since they leave keys behind.
     #[inline]
-    pub fn keeps_count(&self) -> u64 {
-        self.merges.keeps_count + self.counts.unmerged_keys
+    pub fn awaits_kept_snapshot(&self) -> bool {
+        self.merges.awaits_kept_snapshot
+    }
+
+    /// The node's present snapshot will not be overwritten, not even after a crash.
+    pub fn note_snapshot_kept(&mut self) {
+        self.merges.awaits_kept_snapshot = false;
     }
 }

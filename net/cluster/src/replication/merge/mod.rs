@@ -51,7 +51,7 @@ pub(super) struct Merges {
     outgoing: BTreeMap<(Range, Subject), outgoing::Outgoing>,
     incoming: BTreeMap<(Range, Subject, NodeId), incoming::Incoming>,
     backup: backup::Backup,
-    keeps_count: u64,
+    awaits_kept_snapshot: bool,
     steps_count: u64,
     /// Some merge has had to begin again since the last topology, so further steps may lead nowhere.
     has_restarted: bool,

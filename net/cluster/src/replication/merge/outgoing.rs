@@ -23,6 +23,8 @@ pub(super) struct Outgoing {
     sends_at: Time,
     wait_ms: u64,
     unmerged_count: u64,
+    /// It has asked that the snapshot with these keys is kept.
+    keeps_snapshot: bool,
 }
 
 /// Which request comes next.
@@ -210,6 +212,7 @@ impl Replication {
             sends_at: at,
             wait_ms: MERGE_RESEND_MS,
             unmerged_count: 0,
+            keeps_snapshot: false,
         })
     }
 
@@ -270,7 +273,10 @@ impl Replication {
             if self.merges.backup != Backup::None {
                 return true;
             }
-            self.merges.keeps_count += 1;
+            self.merges.awaits_kept_snapshot |= !std::mem::replace(&mut one.keeps_snapshot, true);
+            if self.merges.awaits_kept_snapshot {
+                return true;
+            }
         }
         let header = Header {
             epoch: self.epoch,

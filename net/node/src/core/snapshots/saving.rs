@@ -149,8 +149,10 @@ fn end(state: &mut State, result: Result<Occasion, String>, dispatcher: &Dispatc
     }
     let snapshots = &dispatcher.process().snapshots;
     let mut id = state.attempt.take().map(|attempt| attempt.id);
+    // A kept file has another name now.
+    state.unmarked.take_if(|_| result.is_ok());
     if let Some(kept) = id.take_if(|_| std::mem::take(&mut state.keeps_closing) && result.is_ok()) {
-        snapshots.mark_kept(kept, dispatcher.host());
+        snapshots.mark_kept(kept, state, dispatcher.host());
     }
     state.ended_at = dispatcher.now().time;
     state.ended_count += 1;
