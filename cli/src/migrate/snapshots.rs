@@ -119,12 +119,13 @@ pub(super) fn copy(all: &mut [Snapshot], loader: &mut Loader<'_>, progress: &Pro
     copy_libraries(all, loader)?;
     for (index, snapshot) in all.iter().enumerate() {
         let is_whole = snapshot.contents.summary.node.is_none();
+        // Of a range without a complete copy, each file gives what it has.
         let ranges: Vec<Range> = Range::all()
             .filter(|range| {
                 is_whole
                     || sources
                         .get(range)
-                        .is_some_and(|copies| copies.contains_key(&index))
+                        .is_none_or(|copies| copies.contains_key(&index))
             })
             .collect();
         (snapshot.copy_ranges(&ranges, loader, progress))

@@ -9,6 +9,7 @@ from cluster import Cluster
 from harness import require, wait_until
 from keeping.nodes import ONCE, start_with_snapshots
 from redis_py import equal
+from returning.late_copies import imported
 from returning.setup import LAYOUTS, kept_file, saving_cluster, write
 
 KEYS_COUNT = 9_000
@@ -154,3 +155,17 @@ def a_successor_saves_the_writes_of_the_node_that_stepped_down(context):
         large.start()
         wait_until(lambda: large.call("DBSIZE") == len(keys) - 100, 40, "all other keys are back", 0.2)
         equal(large.call("EXISTS", *keys[:100]), 0, "deleted keys")
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def the_keys_of_incomplete_copies_can_be_imported(context):
+    with Cluster(context, 2, start=False, layout="whole", eviction="noeviction") as cluster:
+        large, small = cluster.nodes
+        small.flags["max_memory"] = "24MiB"
+        start_with_snapshots(cluster)
+        write(large, (("SET", f"{{one range}}{number}", os.urandom(4_000)) for number in range(8_000)))
+        wait_until(lambda: int(small.info("memory")["used_memory"]) > 20 << 20 and small.http("/-/ready")[0] != 200, 20, "it is full", 0.1)
+        small.call("SAVE", timeout=30)
+        with imported(context, cluster, f"{small.flags['snapshot_dir']}/cache.snapshot") as spare:
+            require(spare.call("DBSIZE") > 3_000, "its keys are left out")
+        large.call("FLUSHALL")

@@ -18,7 +18,7 @@ impl Replication {
     /// The primary has accepted the late copy of a range.
     pub(super) fn back_up(&mut self, range: Range) {
         let copy = self.copies.get(range).expect("it is at home here");
-        if !copy.is_restored && copy.is_restorable() && copy.backed_up_at != copy.point() {
+        if !copy.is_restored && copy.backed_up_at != copy.point() {
             self.merges.backup = Backup::Wanted;
             // One snapshot has them all.
             self.copies
