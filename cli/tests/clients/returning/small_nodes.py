@@ -169,3 +169,18 @@ def the_keys_of_incomplete_copies_can_be_imported(context):
         with imported(context, cluster, f"{small.flags['snapshot_dir']}/cache.snapshot") as spare:
             require(spare.call("DBSIZE") > 3_000, "its keys are left out")
         large.call("FLUSHALL")
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def a_file_is_kept_if_the_new_holder_of_its_keys_restarts_without_them(context):
+    with saving_cluster(context, 2, replicas=0, eviction="noeviction") as cluster:
+        first = cluster.nodes[0]
+        write(first, [*(("SET", number, 1) for number in range(1_000)), ("SAVE",)])
+        new = cluster.make_node()
+        new.start()
+        cluster.wait_ready(owners=3)
+        cluster.wait_still(first, 1)
+        new.kill()
+        new.start()
+        cluster.wait_ready()
+        require(first.call("DBSIZE") < 1_000 and kept_file(first), "the only file with these keys is overwritten")

@@ -112,8 +112,10 @@ impl Control<'_> {
         let (own, saved) = (self.shared.own, self.process.snapshots.saved_ranges());
         let is_last_copy = |(range, old): (Range, &Copies)| {
             let heir = next.copies(range).primary;
-            let has_no_heir =
-                heir == own || !old.is_complete_at(heir) && next.epoch() == before.epoch().next();
+            // One that has restarted has at best a snapshot, which may be older.
+            let has_no_heir = heir == own
+                || !(old.is_complete_at(heir) && before.has_same_start(next, heir))
+                    && next.epoch() == before.epoch().next();
             saved.contains(range)
                 && !complete.contains(range)
                 && has_no_heir
