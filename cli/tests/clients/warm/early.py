@@ -1,5 +1,6 @@
 """--serve-while-loading."""
 
+import os
 import tempfile
 import threading
 
@@ -70,3 +71,12 @@ def a_snapshot_with_changes_ends_the_same(context):
     with crashing(context, snapshot_dir=folder, shards=3, serve_while_loading=True) as server, loaded(server.port) as link:
         wait_until(lambda: not is_loading(link), 60, "it has loaded all")
         require_same(want, state(server.port), "read from its end")
+
+
+@check(timeout=90, **ONCE)
+def protected_keys_are_loaded_first_into_less_memory(context):
+    flags, jobs = {"snapshot_dir": tempfile.mkdtemp(), "shares": "jobs PREFIX job: POLICY noeviction"}, [f"job:{number}" for number in range(6_000)]
+    with context.serve(**flags, max_memory="256MiB") as server, loaded(server.port) as link:
+        send_all(link, [*(("SET", job, os.urandom(4_000)) for job in jobs), *(("SETRANGE", f"page:{number}", 14 << 20, 1) for number in range(6))])
+    with context.serve(**flags, max_memory="40MiB", serve_while_loading=True) as server, loaded(server.port) as link:
+        require(link.call("EXISTS", *jobs) == len(jobs), "jobs are missing")

@@ -79,7 +79,7 @@ impl Found {
                     !found.skips_evictable && contents.bytes_count() <= config.memory_bytes_max;
                 let summary = &contents.summary;
                 found.serves_early = snapshots.serves_while_loading
-                    && reason_to_wait(summary, policies, config.shards)
+                    && reason_to_wait(summary, policies, config)
                         .inspect(|why| tracing::warn!("clients wait for the snapshot, since {why}"))
                         .is_none();
                 found.is_kept =
@@ -120,15 +120,26 @@ impl Found {
 }
 
 /// Why no client can be served while a snapshot is loaded.
-fn reason_to_wait(summary: &Summary, policies: &[Eviction], shards: u16) -> Option<&'static str> {
+fn reason_to_wait(
+    summary: &Summary,
+    policies: &[Eviction],
+    config: &Config,
+) -> Option<&'static str> {
     let protects = |policy: &Eviction| !policy.may_lose(!summary.has_lasting_items());
     if summary.has_delayed_flush() {
         Some("a flush_all is pending")
     } else if policies.iter().all(protects) {
         Some("any key may be protected from eviction")
+    } else if !policies.iter().any(protects) {
+        None
+    } else if summary.streams.len() < config.shards.into() {
+        Some("its protected keys may not fit more shards")
     } else {
-        (summary.streams.len() < shards.into() && policies.iter().any(protects))
-            .then_some("its protected keys may not fit more shards")
+        // Only a load that can start over is sure to prefer them.
+        summary
+            .memory_bytes()
+            .is_none_or(|bytes| bytes > config.memory_bytes_max)
+            .then_some("its protected keys may not fit --max-memory")
     }
 }
 

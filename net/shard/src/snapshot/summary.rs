@@ -17,6 +17,7 @@ pub(super) const FLUSH_LABEL: Label = Label::MAX;
 /// Their keys.
 pub(super) const FLUSH_KEYS: [&[u8]; 2] = [b"asked", b"due"];
 const SAVING_KEY: &[u8] = b"saving";
+const MEMORY_KEY: &[u8] = b"memory";
 
 /// When a snapshot was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,19 +104,41 @@ impl Summary {
 
     /// How long it took to write; 0 if an earlier release wrote it.
     pub fn saving_ms(&self) -> u64 {
-        let mut all = self.streams.iter();
-        all.find_map(|stream| stream.deadlines.get(&FLUSH_LABEL)?.get(SAVING_KEY).copied())
-            .unwrap_or(0)
+        self.figure(SAVING_KEY).unwrap_or(0)
     }
 
-    /// Records how long it took to write, where earlier releases ignore it.
+    /// The memory limit that it is known to fit; `None` if an earlier release wrote it.
+    pub fn memory_bytes(&self) -> Option<u64> {
+        self.figure(MEMORY_KEY)
+    }
+
+    /// Records [`saving_ms`](Self::saving_ms).
     pub fn set_saving_ms(&mut self, ms: u64) {
+        self.set_figure(SAVING_KEY, ms);
+    }
+
+    /// Records [`memory_bytes`](Self::memory_bytes).
+    pub fn set_memory_bytes(&mut self, bytes: u64) {
+        self.set_figure(MEMORY_KEY, bytes);
+    }
+
+    fn figure(&self, key: &[u8]) -> Option<u64> {
+        self.streams
+            .first()?
+            .deadlines
+            .get(&FLUSH_LABEL)?
+            .get(key)
+            .copied()
+    }
+
+    /// Earlier releases ignore it there.
+    fn set_figure(&mut self, key: &[u8], figure: u64) {
         if let Some(stream) = self.streams.first_mut() {
             stream
                 .deadlines
                 .entry(FLUSH_LABEL)
                 .or_default()
-                .insert(SAVING_KEY.to_vec(), ms);
+                .insert(key.to_vec(), figure);
         }
     }
 

@@ -313,6 +313,8 @@ impl Attempt {
             streams,
         };
         summary.set_saving_ms(now.time.0 - self.began.0);
+        let free_bytes = process.budget.available().max(0).unsigned_abs();
+        summary.set_memory_bytes(process.budget.limit().saturating_sub(free_bytes) as u64);
         self.ranges
             .get_or_init(|| summary.copies().map(|copy| copy.range).collect());
         self.append(summary.seal(self.id));
