@@ -148,7 +148,6 @@ impl Shard {
                     .as_ref()
                     .is_some_and(|budget| budget.is_deferring());
         match () {
-            () if self.is_saving_plain() => Demand::None,
             () if has_plain && is_awaited => Demand::Urgent,
             () if (has_plain || pass.is_some()) && self.holds_back_syncs(now) => Demand::Sync,
             () if has_plain => Demand::Normal,
@@ -165,20 +164,12 @@ impl Shard {
     /// Whether full syncs would evict what compression is about to make room for.
     pub fn holds_back_syncs(&self, now: Now) -> bool {
         self.is_syncing(now)
-            && !self.is_saving_plain()
             && self.compression.as_ref().is_some_and(|own| {
                 own.is_tight()
                     && (own.outlook.awaited.is_some()
                         || self.cache.queued_bytes() > QUEUED_BYTES_MAX
                         || self.cache.pass_effort().is_some())
             })
-    }
-
-    fn is_saving_plain(&self) -> bool {
-        self.consumers
-            .saver
-            .as_ref()
-            .is_some_and(|saver| saver.is_plain())
     }
 
     pub(crate) fn is_syncing(&self, now: Now) -> bool {

@@ -48,7 +48,10 @@ impl Shard {
 
     /// Makes room for so many bytes for a key, or for any, and says how far that work is behind. To be called between commands.
     pub fn prepare_write(&mut self, key: Option<&Key<'_>>, bytes: usize, now: Now) -> Lag {
-        let lag = (self.consumers.write_check.is_on && !self.is_saving_plain())
+        let lag = self
+            .consumers
+            .write_check
+            .is_on
             .then(|| self.compress_for_write(key, bytes, now));
         lag.flatten()
             .unwrap_or(Lag::None)

@@ -26,7 +26,7 @@ const SUMMARY_BYTES_MAX: u64 = 128 << 20;
 const SKIPPED_MAX: usize = 256;
 
 /// The versions of the format. A file has the oldest that will do, so that a server can go back to an earlier release.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Format {
     /// Release 0.2.
     Plain = 1,

@@ -80,11 +80,6 @@ pub(crate) struct Saver {
 }
 
 impl Saver {
-    /// Then nothing should be compressed meanwhile, or the file would not fit where it came from.
-    pub(crate) fn is_plain(&self) -> bool {
-        self.format == Format::Plain
-    }
-
     fn label(&self, database: Database) -> Label {
         self.labels[usize::from(database.0)]
     }
@@ -112,7 +107,11 @@ impl Saver {
         let (kind, body) = if let Some(location) = item.location() {
             put_location(&location, &mut self.dictionaries, &mut self.body);
             (Kind::OnFlash, &self.body[..])
-        } else if let Some(string) = item.value().compressed().filter(|_| !self.is_plain()) {
+        } else if let Some(string) = item
+            .value()
+            .compressed()
+            .filter(|_| self.format != Format::Plain)
+        {
             put_compressed(&string, &mut self.dictionaries, &mut self.body);
             (Kind::Compressed, &self.body[..])
         } else {

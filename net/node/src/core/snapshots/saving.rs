@@ -12,6 +12,7 @@ use fulmar_shard::{Account, Bug, Charge, Shard};
 use super::work::{Pace, take_all};
 use crate::dispatch::Dispatcher;
 use crate::locks::lock;
+use crate::process::Process;
 use crate::snapshots::attempt::{Attempt, backlog_bytes_kept};
 use crate::snapshots::watchdog::{STALLED, Watchdog};
 use crate::snapshots::{Last, State};
@@ -24,6 +25,8 @@ const OVERRUN_BYTES: (usize, usize) = (4 << 20, 256 << 20);
 /// The least and the most time for which long commands wait while it saves the results of the last ones.
 const CLOSING_MS: (u64, u64) = (200, 10_000);
 const ENDLESS: &str = "values are replaced faster than they can be saved";
+/// No failure: it begins again, since its plain strings would not fit the memory that they came from.
+const OUTGROWN: &str = "compression has begun";
 const TOO_SLOW: &str = "the disk is too slow for the writes that arrive";
 
 /// A core's part.
@@ -50,6 +53,10 @@ pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
     if let Some(outcome) = attempt.file.take_outcome() {
         attempt.is_closed.store(true, Relaxed);
         let ending = lock(&attempt.ending).unwrap_or(Err("it was not finished"));
+        if ending == Err(OUTGROWN) {
+            (state.attempt, state.keeps_closing, state.is_wanted) = (None, false, true);
+            return true;
+        }
         let result = (outcome.map_err(|error| describe(&error, dispatcher)))
             .and_then(|()| ending.map_err(str::to_owned))
             .map(|(occasion, unix_ms, items)| {
@@ -79,10 +86,24 @@ pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
             .backlog_bytes()
             .saturating_sub(backlog_bytes_kept(budget)),
     );
+    if attempt.format < format_for(dispatcher.process()) {
+        attempt.close(Err(OUTGROWN));
+    }
     if !attempt.is_closed() && attempt.are_caught_up.iter().all(|one| one.load(Relaxed)) {
         attempt.finish(dispatcher);
     }
     false
+}
+
+/// The oldest that will do.
+fn format_for(process: &Process) -> Format {
+    if process.flash.is_some() {
+        Format::Flash
+    } else if process.learner.dictionaries_count() > 0 {
+        Format::Compressed
+    } else {
+        Format::Plain
+    }
 }
 
 fn describe(error: &std::io::Error, dispatcher: &Dispatcher<'_>) -> String {
@@ -112,13 +133,7 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
     .map_err(|error| describe(&error, dispatcher))?;
     let attempt = Attempt {
         id: process.host.random(),
-        format: if process.flash.is_some() {
-            Format::Flash
-        } else if process.learner.dictionaries_count() > 0 {
-            Format::Compressed
-        } else {
-            Format::Plain
-        },
+        format: format_for(process),
         file,
         began: dispatcher.now().time,
         bytes_count: Mutex::new(0),
