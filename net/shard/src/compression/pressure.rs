@@ -47,8 +47,12 @@ impl Report {
             has_pass: cache.owed_effort() == Some(Effort::Fast) || cache.has_strays(),
             shares: Default::default(),
         };
+        // Also of a share that was just deleted, so that no count falls.
+        for id in ShareId::all() {
+            report.shares[id.index()].1 = cache.traffic_of(id);
+        }
         for (id, _) in cache.shares().iter() {
-            report.shares[id.index()] = (cache.page_bytes_of(id), cache.traffic_of(id));
+            report.shares[id.index()].0 = cache.page_bytes_of(id);
         }
         report
     }
