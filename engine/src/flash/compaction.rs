@@ -7,7 +7,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use super::{Fetch, Log, Stub, Victims};
+use super::{Availability, Fetch, Log, Stub, Victims};
 
 /// The records that are found take this fraction of the cache's memory. If they are more, the search goes on when they are moved.
 pub(super) const MEMORY_DIVISOR: usize = 256;
@@ -62,23 +62,21 @@ impl Compaction {
         self.found.push(Reverse(found));
     }
 
-    /// Has the records of a failed read tried one by one, so that a bad sector costs only its own.
-    pub(crate) fn retry_failed(&mut self) {
-        while self
-            .reads
-            .front()
-            .is_some_and(|(fetch, records)| fetch.availability().is_none() && records.len() > 1)
-        {
-            for found in self
-                .reads
-                .pop_front()
-                .into_iter()
-                .flat_map(|(_, records)| records)
-            {
+    /// Whether the first read has its result. The records of a failed one are tried singly, so that a bad sector costs only its own.
+    pub(crate) fn poll_first_read(&mut self) -> bool {
+        while let Some((fetch, records)) = self.reads.front_mut() {
+            // Another core may end it, so it is asked only once.
+            let availability = fetch.availability();
+            if availability.is_some() || records.len() == 1 {
+                return availability != Some(Availability::Coming);
+            }
+            for found in std::mem::take(records) {
                 self.single_until = self.single_until.max(found.position);
                 self.add(found);
             }
+            self.reads.pop_front();
         }
+        false
     }
 
     /// Whether the search goes on before anything is read.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Reclaim;
 use crate::Key;
 use crate::cache::Cache;
-use crate::flash::{Availability, Compaction, Fetch, Found, Stub};
+use crate::flash::{Compaction, Fetch, Found, Stub};
 use crate::item::{Kind, Meta};
 use crate::limits::PAGE_BYTES;
 use crate::order::Moment;
@@ -68,14 +68,10 @@ impl Cache {
 
     /// Moves those of the first read. It is done if the file has no room for them.
     fn move_records(&mut self, work: &mut Compaction) -> Reclaim {
-        work.retry_failed();
-        let Some((fetch, records)) = work
-            .reads
-            .front_mut()
-            .filter(|(fetch, _)| fetch.availability() != Some(Availability::Coming))
-        else {
+        if !work.poll_first_read() {
             return Reclaim::Waits;
-        };
+        }
+        let (fetch, records) = &mut work.reads[0];
         while let Some(&found) = records.front() {
             if let Some((handle, stub)) = self.stub_of_record(found) {
                 let tier = self.tier();
