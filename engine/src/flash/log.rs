@@ -90,6 +90,11 @@ impl Log {
         self.regions.ring_head
     }
 
+    /// Whether the file had another length at the start.
+    pub fn is_resized(&self) -> bool {
+        self.header.file_bytes != self.regions.found.file_bytes
+    }
+
     /// The memory of its dictionaries.
     pub fn dictionary_bytes(&self) -> usize {
         self.dictionaries.bytes()

@@ -97,7 +97,7 @@ impl<B: Backend> Core<'_, B> {
             let snapshots = &self.process.snapshots;
             if !snapshots.is_file_current() {
                 disk.file
-                    .finish_shrinking(|| snapshots.request().is_ok(), now);
+                    .finish_resizing(|| snapshots.request().is_ok(), now);
             }
         }
     }

@@ -140,6 +140,8 @@ pub(crate) struct FlashFile {
     descriptor: Descriptor,
     writing_bytes: AtomicUsize,
     is_syncing: AtomicBool,
+    /// It has a new length, and no snapshot was asked for since.
+    is_resized: AtomicBool,
     /// 0 until the file is ready to be cut.
     cuts_until_ms: AtomicU64,
     state: Mutex<State>,
@@ -179,6 +181,7 @@ impl FlashFile {
             stats: FlashStats::default(),
         };
         Self {
+            is_resized: log.is_resized().into(),
             tier: Flash::new(log, budget),
             config,
             descriptor,

@@ -53,10 +53,15 @@ impl FlashFile {
         is_over
     }
 
-    /// A file that is shrinking is cut only when no snapshot points behind its end. To be called once a tick.
+    /// Gets the snapshots that a file with a new length needs. To be called once a tick.
     /// `request` asks for one, and is false if there are none.
-    pub(crate) fn finish_shrinking(&self, request: impl FnOnce() -> bool, now: Time) {
+    pub(crate) fn finish_resizing(&self, request: impl Fn() -> bool, now: Time) {
         let log = &self.tier.log;
+        // The new header no longer tells which records of the last snapshot were overwritten.
+        if self.is_resized.swap(false, AcqRel) {
+            request();
+        }
+        // It is cut only when no snapshot points behind its end.
         if log.awaits_snapshot()
             && self.cuts_until_ms.swap(now.0 + WAIT_MS_MAX, AcqRel) == 0
             && !request()
