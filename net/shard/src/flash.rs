@@ -134,7 +134,7 @@ impl Flash {
         fetched
     }
 
-    /// Frees what it can in a shard that a long command holds. Fetched strings go only if room is short, and never those of `kept`.
+    /// Frees buffers and regions for a shard that a long command holds. Fetched strings go only if room is short, and never those of `kept`.
     pub fn trim_held(&self, shard: &mut Shard, kept: &Stubs<'_>, now: Time) {
         let (index, cache) = (shard.index(), &mut shard.cache);
         let leases: Vec<_> = kept
@@ -142,11 +142,17 @@ impl Flash {
             .filter(|(of, _)| *of == index)
             .filter_map(|(_, key)| cache.hold(key, now))
             .collect();
-        match self.has_room_ahead() {
-            true => cache.trim_segments(),
-            false => cache.trim_flash(),
+        if self.log.is_short() {
+            cache.report_oldest_stubs();
+            self.reclaim(shard);
+        } else if self.has_room_ahead() {
+            cache.trim_segments();
+        } else {
+            cache.trim_flash();
         }
-        leases.into_iter().for_each(|lease| cache.release(lease));
+        leases
+            .into_iter()
+            .for_each(|lease| shard.cache.release(lease));
     }
 
     /// The read of a string that will be needed soon, if there is room.
@@ -245,13 +251,6 @@ impl Shard {
         self.cache.use_flash(Arc::clone(&flash.log));
         self.consumers.flash = Some(Arc::clone(flash));
         self.consumers.refresh();
-    }
-
-    /// See [`Cache::flash_lag`]. To be called between commands.
-    #[inline]
-    pub(crate) fn flash_lag(&mut self, key: Option<&Key<'_>>, bytes: usize) -> Lag {
-        self.cache.trim_flash();
-        self.cache.flash_lag(key, bytes)
     }
 
     /// Brings strings back that may no longer be evicted, since a policy or a rule has changed.

@@ -61,3 +61,13 @@ def through_many_connections(context):
     with context.serve(max_memory="96MiB", compression=None) as server, Connection(server.port) as link, ThreadPoolExecutor(30) as pool:
         list(pool.map(load, range(30)))
         require(link.ok("DBSIZE") == len(MANY), f"{link.ok('DBSIZE')} keys are left")
+
+
+@check(timeout=120, **ONCE)
+def within_one_script(context):
+    script = "for n = 0, ARGV[1] - 1 do redis.call('SET', 'page:' .. n, ARGV[2 + n % 500]) end"
+    for eviction in ("lru", "noeviction"):
+        with context.serve(**MEMORY, eviction=eviction) as server, Connection(server.port, 60) as link:
+            link.ok("EVAL", script, 0, len(MANY), *(value("one", number) for number in range(500)))
+            require(link.ok("DBSIZE") == len(MANY), f"{eviction}: {link.ok('DBSIZE')} keys are left")
+            require_all(link, "one", range(500))

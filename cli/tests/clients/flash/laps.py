@@ -79,3 +79,12 @@ def a_replica_keeps_what_is_used_at_its_primary(context):
         cluster.nodes[0].terminate()
         with cluster.nodes[1].connect() as link:
             require(len(present(link, range(100))) == 100, "the replica has lost used values")
+
+
+@check(timeout=120, **ONCE)
+def one_script_turns_the_file_and_loses_nothing(context):
+    script = "for n = 1, 12000 do redis.call('SET', n <= 2500 and n or math.random(2500), ARGV[1]) end"
+    with flash_flags(flash_size="80MiB") as flags, context.serve(**flags) as server, Connection(server.port, 90) as link:
+        write(link, range(1_000))
+        link.ok("EVAL", script, 0, NOISE)
+        require(link.ok("DBSIZE") == 3_500 and len(present(link, range(1_000))) == 1_000, f"{link.ok('DBSIZE')} keys are left")

@@ -72,7 +72,8 @@ impl Cache {
             .collect()
     }
 
-    pub(super) fn report_oldest_stubs(&mut self) {
+    /// Tells its log what it would evict next. A tick does that too.
+    pub fn report_oldest_stubs(&mut self) {
         for share in self.lists.shares() {
             let ms = self.stub_tails(share).map(|(_, ms)| ms).max();
             self.tier().mailbox.report_oldest(share, ms);

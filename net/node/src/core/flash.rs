@@ -48,18 +48,20 @@ impl<B: Backend> Core<'_, B> {
             self.dispatcher.own_shard(),
             self.dispatcher.tokens(),
         );
-        let Some(file) = process
-            .flash
-            .as_ref()
-            .filter(|_| self.dispatcher.take_for_chore(own, &mut tokens))
-        else {
-            return Reclaim::More;
+        let Some(file) = &process.flash else {
+            return Reclaim::Done;
         };
-        let (shard, log) = (tokens.shard(own), &file.tier.log);
+        let log = &file.tier.log;
         // After the last snapshot its records must stay where they are.
         let may_reclaim = !process.snapshots.is_loading() && !process.is_stopping();
         let (mut has_planned, mut until_us) = (false, None);
         let progress = loop {
+            if !self.dispatcher.take_for_chore(own, &mut tokens) {
+                // A long script does this shard's part itself.
+                has_planned = log.is_short() && log.plan(&process.budget.shares(), may_reclaim);
+                break Reclaim::More;
+            }
+            let shard = tokens.shard(own);
             has_planned |= log.plan(shard.cache().shares(), may_reclaim);
             let progress = file.tier.reclaim(shard);
             if progress < Reclaim::More || !log.is_short() {

@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_engine::Effort;
-use fulmar_shard::Demand;
+use fulmar_shard::{Demand, Lesson};
 
 use super::Dispatcher;
 use super::time_slice::SLICE_US;
 use super::waits::Wake;
-use crate::host::ConnectionId;
+use crate::host::{ConnectionId, Host};
 
 /// An idle core looks for requests after this time, or after one string.
 const IDLE_SLICE_US: u64 = 20;
@@ -131,13 +131,9 @@ impl Dispatcher<'_> {
                 let lesson =
                     shard.compress(effort, now, &mut || process.host.clock_us() < start + us);
                 drop(tokens);
-                if let Some(lesson) = lesson
-                    && let Err(error) = process
-                        .host
-                        .in_background("learn", Box::new(|| lesson.learn()))
-                {
-                    tracing::warn!("cannot start a thread to learn dictionaries: {error}");
-                }
+                lesson
+                    .into_iter()
+                    .for_each(|lesson| learn(lesson, &*process.host));
                 self.compression
                     .note_work(effort, start, us, process.host.clock_us());
             }
@@ -146,6 +142,13 @@ impl Dispatcher<'_> {
             }
             Decision::Sleep | Decision::Serve => {}
         }
+    }
+}
+
+/// Trains dictionaries on another thread.
+pub(super) fn learn(lesson: Lesson, host: &dyn Host) {
+    if let Err(error) = host.in_background("learn", Box::new(|| lesson.learn())) {
+        tracing::warn!("cannot start a thread to learn dictionaries: {error}");
     }
 }
 

@@ -15,7 +15,7 @@ use crate::shards::token::Tokens;
 
 /// After this wait a write comes before new ones, so that a bulk load does not starve others.
 const PREFERRED_MS: u64 = 4;
-const WAIT_MS_MAX: u64 = 1_000;
+pub(super) const WAIT_MS_MAX: u64 = 1_000;
 /// How late a batch of replication may get. After a little more its primary would take this node for dead.
 const LATE_MS_MAX: u64 = 400;
 /// All writes that have waited for one key try again within this time.
@@ -74,7 +74,7 @@ pub(super) fn stores((spec, _): &Command<'_>) -> bool {
     spec.flags.contains(Flags::DENY_OOM) || spec.scope == Scope::Script && spec.is_write()
 }
 
-fn bytes_of((_, args): &Command<'_>) -> usize {
+pub(super) fn bytes_of((_, args): &Command<'_>) -> usize {
     args.iter().map(|arg| arg.len()).sum()
 }
 

@@ -195,17 +195,23 @@ impl Shard {
         now: Now,
         has_time: &mut dyn FnMut() -> bool,
     ) -> Option<Lesson> {
-        if let Some(mut lesson) = self.compression.as_mut()?.lesson.take() {
-            while lesson.draw(self, now.time) {
-                if !has_time() {
-                    self.compression.as_mut()?.lesson = Some(lesson);
-                    return None;
-                }
-            }
-            return lesson.if_promising(&self.cache);
+        if self.compression.as_ref()?.lesson.is_some() {
+            return self.draw_samples(now, has_time);
         }
         self.compress_while(effort, &mut |_| has_time());
         None
+    }
+
+    /// The same without compressing.
+    pub fn draw_samples(&mut self, now: Now, has_time: &mut dyn FnMut() -> bool) -> Option<Lesson> {
+        let mut lesson = self.compression.as_mut()?.lesson.take()?;
+        while lesson.draw(self, now.time) {
+            if !has_time() {
+                self.compression.as_mut()?.lesson = Some(lesson);
+                return None;
+            }
+        }
+        lesson.if_promising(&self.cache)
     }
 
     /// Takes a step, and more while there are any and it `goes_on`.

@@ -53,9 +53,10 @@ impl Shard {
             .write_check
             .is_on
             .then(|| self.compress_for_write(key, bytes, now));
+        self.cache.trim_segments();
         lag.flatten()
             .unwrap_or(Lag::None)
-            .max(self.flash_lag(key, bytes))
+            .max(self.cache.flash_lag(key, bytes))
     }
 
     /// The same for a batch of items from another node or a snapshot. True if it should wait.

@@ -22,6 +22,7 @@ use crate::cluster::map::endpoint::Endpoint;
 use crate::cluster::view::Owner;
 use crate::dispatch::fiber::Fiber;
 use crate::dispatch::held_shards::{HeldShards, serves};
+use crate::dispatch::room::{bytes_of, stores};
 use crate::host::Clocks;
 use crate::report::collect::report;
 use crate::report::info::render_info;
@@ -52,7 +53,7 @@ pub(super) struct Caller<'a, 't, 'n> {
 /// Why a script's command is not executed.
 enum Stop {
     Refuse(CommandError),
-    /// For a shard, for the disk, or for its own end.
+    /// For a shard, for the disk, for room, or for its own end.
     Wait,
 }
 
@@ -211,6 +212,15 @@ impl Caller<'_, '_, '_> {
         match only {
             Some((shard, _)) => self.require(shard)?,
             None => self.require_all(spec, args)?,
+        }
+        let (command, key) = ((spec, args), only.as_ref().map(|(_, key)| key));
+        if stores(&command)
+            && !self
+                .memory
+                .room
+                .admits(key, bytes_of(&command), self.shards, self.now)
+        {
+            return Err(Stop::Wait);
         }
         if let Some(flash) = &process.flash {
             match flash.tier.fetch_late(

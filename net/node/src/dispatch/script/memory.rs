@@ -6,6 +6,7 @@ use fulmar_protocol::CommandError;
 use fulmar_script::{Digest, Script};
 use fulmar_shard::{Account, Charge, Claim, Purpose, ShardIndex, ShardSet, Writes};
 
+use super::room::ScriptRoom;
 use super::undo::Undo;
 use crate::dispatch::held_shards::HeldShards;
 
@@ -18,6 +19,7 @@ pub(super) struct ScriptMemory {
     /// It has asked for memory, with or without success.
     is_large: bool,
     pub(super) undo: Undo,
+    pub(super) room: ScriptRoom,
     /// What its keys and arguments need if they are stored.
     input_bytes: usize,
     /// Those of its declared keys, and of the others that it has written.
@@ -41,6 +43,7 @@ impl ScriptMemory {
             charge: None,
             is_large: false,
             undo: Undo::default(),
+            room: ScriptRoom::default(),
             claim: None,
         }
     }
