@@ -46,6 +46,14 @@ enum Decision {
 }
 
 impl CompressionPacer {
+    /// It is due at once, since writes check nothing before its first look.
+    pub(super) fn new() -> Self {
+        Self {
+            is_due: true,
+            ..Self::default()
+        }
+    }
+
     fn decide(&mut self, demand: Demand, activity: u64, now: u64) -> Decision {
         let is_idle = activity == self.activity.0;
         if !is_idle {
@@ -100,7 +108,9 @@ impl Dispatcher<'_> {
         let (process, now) = (self.process, self.now());
         let mut tokens = self.tokens();
         self.compression.is_due = false;
-        if !self.may_compress() {
+        if process.snapshots.is_loading() {
+            return self.wait(Wake::Compression, ConnectionId::NOBODY);
+        } else if process.is_stopping() {
             return;
         } else if !self.take_for_chore(self.own, &mut tokens) {
             (self.compression.waiting_since, self.compression.is_due) = (None, true);

@@ -245,7 +245,7 @@ impl<'n> Dispatcher<'n> {
                 nodes.keep_hot_copies(config.hot_copy_ms, shard_bytes(process), process.hasher);
                 Box::new(nodes)
             }),
-            compression: compression::CompressionPacer::default(),
+            compression: compression::CompressionPacer::new(),
             room_waits: room::RoomWaits::default(),
             disk: process
                 .flash
