@@ -182,5 +182,5 @@ def a_file_is_kept_if_the_new_holder_of_its_keys_restarts_without_them(context):
         cluster.wait_still(first, 1)
         new.kill()
         new.start()
-        cluster.wait_ready()
+        cluster.wait_ready(owners=3)
         require(first.call("DBSIZE") < 1_000 and kept_file(first), "the only file with these keys is overwritten")

@@ -75,7 +75,7 @@ def a_snapshot_with_changes_ends_the_same(context):
 
 @check(timeout=90, **ONCE)
 def protected_keys_are_loaded_first_into_less_memory(context):
-    flags, jobs = {"snapshot_dir": tempfile.mkdtemp(), "shares": "jobs PREFIX job: POLICY noeviction"}, [f"job:{number}" for number in range(6_000)]
+    flags, jobs = {"snapshot_dir": tempfile.mkdtemp(), "shares": "jobs PREFIX job: POLICY noeviction MAX 80%"}, [f"job:{number}" for number in range(6_000)]
     with context.serve(**flags, max_memory="256MiB") as server, loaded(server.port) as link:
         send_all(link, [*(("SET", job, os.urandom(4_000)) for job in jobs), *(("SETRANGE", f"page:{number}", 14 << 20, 1) for number in range(6))])
     with context.serve(**flags, max_memory="40MiB", serve_while_loading=True) as server, loaded(server.port) as link:
