@@ -143,7 +143,7 @@ impl<'n> Memory<'n> {
         self.reserved.set(0);
         let budget = &self.process.budget;
         let owes = self.is_short && budget.available() < -budget.loan_bytes().cast_signed();
-        self.is_waiting = owes && self.process.flash.is_some() && budget.awaits_flash();
+        self.is_waiting = owes && self.process.flash.is_some() && budget.awaits_flash(&mut ());
         self.is_short = self.is_waiting
             || owes
                 && budget.make_room(-budget.loan_bytes().cast_signed(), PAGES_PER_TURN, &mut ())

@@ -304,6 +304,13 @@ impl Budget {
     ) -> Result<(), Denial> {
         let (all_bytes, limit) = (self.in_transit_bytes(), self.limit());
         let others_bytes = all_bytes.saturating_sub(transit.bytes());
+        let is_patient = transit
+            .waits_since
+            .is_none_or(|at| now.0 < at.0 + STARVING_MS);
+        if is_patient && self.overdraft_bytes() > OVERDRAFT_BYTES_MAX / 2 && self.awaits_flash(held)
+        {
+            return Err(self.wait(transit, WAIT_MS_MAX, now));
+        }
         // Those who wait keep their buffers, and these already take more than can be made up for.
         if self.limit_overdraft(held) == Err(Shortage::Full) {
             return Err(self.wait(transit, 0, now));

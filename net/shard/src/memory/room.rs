@@ -171,9 +171,9 @@ impl Budget {
     }
 
     /// Whether room that is not needed at once should be made later, since it would now cost strings that fit on flash.
-    pub fn awaits_flash(&self) -> bool {
+    pub fn awaits_flash(&self, held: &mut dyn Held) -> bool {
         (0..self.shards_count())
-            .any(|place| self.with(place, &mut (), |cache| cache.awaits_flash()) == Some(true))
+            .any(|place| self.with(place, held, |cache| cache.awaits_flash()) == Some(true))
     }
 
     /// Calls `work` with the engine at this index, unless somebody else has it in use.
