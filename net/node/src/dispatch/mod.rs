@@ -14,6 +14,7 @@
 
 mod batches;
 mod cleanups;
+mod collected_room;
 mod compression;
 mod cuts;
 pub(crate) mod fanout;
@@ -188,6 +189,7 @@ pub(crate) struct Dispatcher<'n> {
     hot_key_rps: u32,
     pub(crate) compression: compression::CompressionPacer,
     room_waits: room::RoomWaits,
+    collected_rooms: collected_room::CollectedRooms,
     /// Only this core serves clients, so no other needs its shard.
     is_only_one: bool,
     /// The steps of TLS handshakes that are left in this turn.
@@ -247,6 +249,7 @@ impl<'n> Dispatcher<'n> {
             }),
             compression: compression::CompressionPacer::new(),
             room_waits: room::RoomWaits::default(),
+            collected_rooms: collected_room::CollectedRooms::default(),
             disk: process
                 .flash
                 .as_ref()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use fulmar_commands::table::{CommandId, Flags, Scope};
 use fulmar_engine::{Database, Key, Lag, Time};
-use fulmar_shard::{Account, Charge, Shard, ShardIndex, ShardMask};
+use fulmar_shard::{Now, Shard, ShardIndex, ShardMask};
 
 use super::Dispatcher;
 use super::halt::{Attempt, Event};
@@ -20,10 +20,8 @@ pub(super) const WAIT_MS_MAX: u64 = 1_000;
 const LATE_MS_MAX: u64 = 400;
 /// All writes that have waited for one key try again within this time.
 const RETRY_MS: u64 = 5;
-/// A larger write gets its room before it begins, in steps.
+/// A larger write [collects](super::collected_room) its room.
 const LARGE_BYTES: usize = 1 << 20;
-const STEP_BYTES: usize = 128 << 10;
-const STEPS_PER_TURN: usize = 8;
 /// These need no room if their key has a plain string of at least their own length.
 const IN_PLACE: [CommandId; 7] = [
     CommandId::named("set"),
@@ -40,12 +38,9 @@ const IN_PLACE: [CommandId; 7] = [
 pub(super) struct RoomWaits(BTreeMap<u64, Wait>);
 
 struct Wait {
-    /// When it began, or last got more room.
     since: Time,
     /// It is forgotten then.
     until: Time,
-    /// What a large write has been given so far.
-    room: Option<Charge>,
 }
 
 impl RoomWaits {
@@ -56,27 +51,20 @@ impl RoomWaits {
             Lag::Some => PREFERRED_MS,
             Lag::Much => WAIT_MS_MAX,
         };
-        if now.0 < known.as_ref().map_or(now, |wait| wait.since).0 + ms_max {
-            self.prolong(hash, now);
+        let since = known.as_ref().map_or(now, |wait| wait.since);
+        if now.0 < since.0 + ms_max {
+            self.0.insert(
+                hash,
+                Wait {
+                    since,
+                    until: Time(now.0 + WAIT_MS_MAX),
+                },
+            );
             return Err(Event::Disk.into());
         } else if let Some(wait) = known {
-            (wait.until, wait.room) = (wait.until.min(Time(now.0 + RETRY_MS)), None);
+            wait.until = wait.until.min(Time(now.0 + RETRY_MS));
         }
         Ok(())
-    }
-
-    fn prolong(&mut self, hash: u64, now: Time) -> &mut Wait {
-        let new = || Wait {
-            since: now,
-            until: now,
-            room: None,
-        };
-        let wait = self.0.entry(hash).or_insert_with(new);
-        if now > wait.until {
-            *wait = new();
-        }
-        wait.until = Time(now.0 + WAIT_MS_MAX);
-        wait
     }
 
     pub(super) fn tick(&mut self, now: Time) {
@@ -90,6 +78,20 @@ pub(super) fn stores((spec, _): &Command<'_>) -> bool {
 
 pub(super) fn bytes_of((_, args): &Command<'_>) -> usize {
     args.iter().map(|arg| arg.len()).sum()
+}
+
+/// [`Shard::prepare_write`] for bytes that are spread over these shards.
+pub(super) fn prepare_writes(
+    (key, bytes): (Option<&Key<'_>>, usize),
+    shards: &ShardMask,
+    tokens: &mut Tokens<'_>,
+    now: Now,
+) -> Lag {
+    let each = bytes / shards.iter().count().max(1);
+    let lags = shards
+        .iter()
+        .map(|shard| tokens.shard(shard).prepare_write(key, each, now));
+    lags.max().unwrap_or(Lag::None)
 }
 
 impl Dispatcher<'_> {
@@ -138,57 +140,14 @@ impl Dispatcher<'_> {
         };
         let first = storing().flat_map(|(spec, args)| spec.keys_in(args)).next();
         let key = first.map(|key| self.placement.place(key).1.in_database(database));
-        let (hash, now) = (key.map_or(0, |key| key.hash()), self.now());
-        let prepare = |bytes: usize, tokens: &mut Tokens<'_>| {
-            let each = bytes / shards.iter().count().max(1);
-            let lags = shards
-                .iter()
-                .map(|shard| tokens.shard(shard).prepare_write(key.as_ref(), each, now));
-            lags.max().unwrap_or(Lag::None)
-        };
-        let lag = match bytes > LARGE_BYTES && !self.collect_room((hash, bytes), &prepare, tokens) {
-            true => Lag::Much,
-            false => prepare(bytes, tokens),
-        };
-        self.room_waits.admit(hash, lag, now.time)
-    }
-
-    /// Takes memory for a large write as many small ones would, since it can't wait once it has begun. False while it needs more.
-    #[cold]
-    fn collect_room(
-        &mut self,
-        (hash, bytes): (u64, usize),
-        prepare: &dyn Fn(usize, &mut Tokens<'_>) -> Lag,
-        tokens: &mut Tokens<'_>,
-    ) -> bool {
-        let (budget, now) = (&self.process.budget, self.now().time);
-        let wait = self.room_waits.prolong(hash, now);
-        let room = wait
-            .room
-            .get_or_insert_with(|| Charge::new(Account::Commands, budget));
-        // Items are longer than their arguments.
-        let wanted = (bytes + bytes / 8).min(budget.limit() / 4);
-        for _ in 0..STEPS_PER_TURN {
-            if room.bytes().saturating_add_signed(budget.available()) >= wanted {
-                return true;
-            } else if prepare(STEP_BYTES, tokens) == Lag::Much || budget.awaits_flash(tokens) {
-                return false;
-            } else if budget
-                .make_room(
-                    budget.available() + STEP_BYTES.cast_signed(),
-                    usize::MAX,
-                    tokens,
-                )
-                .is_err()
-            {
-                return true;
-            }
-            if let free @ 1.. = budget.available() {
-                room.set(room.bytes() + free.unsigned_abs());
-                wait.since = now;
-            }
+        if let Some(key) = key.as_ref().filter(|_| bytes > LARGE_BYTES)
+            && self.collect_room(commands, (key, shards), tokens)?
+        {
+            return Ok(());
         }
-        false
+        let lag = prepare_writes((key.as_ref(), bytes), shards, tokens, self.now());
+        self.room_waits
+            .admit(key.map_or(0, |key| key.hash()), lag, self.clock.now().time)
     }
 
     /// Whether a batch of replication waits, which has this length and is so late. If so, `waiting` is woken soon.

@@ -14,6 +14,7 @@ impl<'n> Dispatcher<'n> {
         self.clock.synchronize();
         self.memory.tick();
         self.room_waits.tick(self.clock.now().time);
+        self.collected_rooms.tick(self.clock.now().time);
         self.compression.is_due = true;
         if let Some(nodes) = &self.nodes {
             let (counts, counters) = (nodes.forward_counts(), self.counters());

@@ -1,0 +1,135 @@
+//! A large command or transaction can't wait once it has begun. So it first collects its memory, at the pace of many small writes.
+
+use std::collections::BTreeMap;
+
+use fulmar_commands::table::Scope;
+use fulmar_engine::{Key, Lag, Time};
+use fulmar_shard::{Account, Charge, ShardMask};
+
+use super::Dispatcher;
+use super::halt::{Attempt, Event};
+use super::prepare::Command;
+use super::room::{WAIT_MS_MAX, bytes_of, prepare_writes, stores};
+use crate::shards::token::Tokens;
+
+const STEP_BYTES: usize = 128 << 10;
+/// If nothing lags, it takes about so many turns at most.
+const TURNS_COUNT: usize = 8;
+/// One write collects at most this fraction of the memory limit.
+const LIMIT_DIVISOR: usize = 4;
+
+/// The large writes of one core, by the hash of their first key and their length.
+#[derive(Default)]
+pub(super) struct CollectedRooms(BTreeMap<(u64, usize), Room>);
+
+struct Room {
+    charge: Charge,
+    /// 0 once it has had its room, so that it does not begin again after a wait for something else.
+    wanted_bytes: usize,
+    grown_at: Time,
+    asked_at: Time,
+}
+
+impl CollectedRooms {
+    pub(super) fn tick(&mut self, now: Time) {
+        self.0
+            .retain(|_, room| now.0 <= room.asked_at.0 + WAIT_MS_MAX);
+    }
+}
+
+impl Dispatcher<'_> {
+    /// True once the memory for these commands is free. False if they are to wait like small ones. `key` is their first.
+    #[cold]
+    pub(super) fn collect_room(
+        &mut self,
+        commands: &[Command<'_>],
+        (key, shards): (&Key<'_>, &ShardMask),
+        tokens: &mut Tokens<'_>,
+    ) -> Attempt<bool> {
+        let (budget, now) = (&self.process.budget, self.now());
+        let name = (key.hash(), commands.iter().map(bytes_of).sum());
+        let mut room = self
+            .collected_rooms
+            .0
+            .remove(&name)
+            .unwrap_or_else(|| Room {
+                charge: Charge::new(Account::Commands, budget),
+                wanted_bytes: self.growth_by(commands, key, tokens),
+                grown_at: now.time,
+                asked_at: now.time,
+            });
+        let mut result = Err(Event::Disk.into());
+        for _ in 0..=room.wanted_bytes.div_ceil(STEP_BYTES * TURNS_COUNT) {
+            let has_all = room
+                .charge
+                .bytes()
+                .saturating_add_signed(budget.available())
+                >= room.wanted_bytes;
+            if has_all || now.time.0 >= room.grown_at.0 + WAIT_MS_MAX {
+                result = Ok(room.wanted_bytes > 0);
+                break;
+            }
+            if prepare_writes((Some(key), STEP_BYTES), shards, tokens, now) == Lag::Much
+                || budget.awaits_flash(tokens)
+            {
+                break;
+            }
+            if budget
+                .make_room(
+                    budget.available() + STEP_BYTES.cast_signed(),
+                    usize::MAX,
+                    tokens,
+                )
+                .is_err()
+            {
+                result = Ok(false);
+                break;
+            }
+            if let free @ 1.. = budget.available() {
+                room.charge.set(room.charge.bytes() + free.unsigned_abs());
+                room.grown_at = now.time;
+            }
+        }
+        if result.is_ok() {
+            room.wanted_bytes = 0;
+            room.charge.set(0);
+        }
+        room.asked_at = now.time;
+        self.collected_rooms.0.insert(name, room);
+        result
+    }
+
+    /// About how much more memory the node will use. A script asks for its room by itself.
+    fn growth_by(
+        &self,
+        commands: &[Command<'_>],
+        first: &Key<'_>,
+        tokens: &mut Tokens<'_>,
+    ) -> usize {
+        let (budget, now) = (&self.process.budget, self.now().time);
+        let mut old_bytes_of = |name: &[u8]| {
+            let (shard, key) = self.placement.place(name);
+            tokens.holds(shard).then_some(())?;
+            let cache = tokens.shard(shard).cache();
+            let old = cache.peek(&key.in_database(first.database()), now)?;
+            old.is_string().then(|| cache.bytes_of(&old))
+        };
+        let growth_of = |command @ (spec, args): &Command<'_>| {
+            bytes_of(command).saturating_sub(spec.keys_in(args).filter_map(&mut old_bytes_of).sum())
+        };
+        let storing = commands
+            .iter()
+            .filter(|command| stores(command) && command.0.scope != Scope::Script);
+        let bytes: usize = storing.map(growth_of).sum();
+        let shares = budget.shares();
+        let share = shares.of_key(first.database(), first.bytes());
+        // Items are longer than their arguments.
+        (bytes + bytes / 8)
+            .min(
+                shares[share]
+                    .bytes_max
+                    .saturating_sub(shares.usage().bytes_of(share)),
+            )
+            .min(budget.limit() / LIMIT_DIVISOR)
+    }
+}
