@@ -21,6 +21,9 @@ const BACKLOG_DIVISOR: usize = 64;
 
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
 
+/// No failure: it begins again, since its plain strings would not fit the memory that they came from.
+pub(crate) const OUTGROWN: &str = "compression has begun";
+
 /// The occasion, the time and the number of items of a whole file; or why it was given up.
 pub(crate) type Ending = Result<(Occasion, u64, u64), &'static str>;
 
@@ -56,6 +59,10 @@ pub(crate) fn backlog_bytes_kept(budget: &Budget) -> usize {
 impl Attempt {
     pub(crate) fn is_closed(&self) -> bool {
         self.is_closed.load(Relaxed)
+    }
+
+    pub(crate) fn is_outgrown(&self) -> bool {
+        *lock(&self.ending) == Some(Err(OUTGROWN))
     }
 
     /// Returns their offset in the file.

@@ -271,7 +271,10 @@ impl Snapshots {
     pub(crate) fn request(&self) -> Result<u64, CommandError> {
         self.require()?;
         let mut state = lock(&self.state);
-        let is_closing = state.attempt.as_ref().map(|attempt| attempt.is_closed());
+        let is_closing = state
+            .attempt
+            .as_ref()
+            .map(|attempt| attempt.is_closed() && !attempt.is_outgrown());
         if is_closing != Some(false) {
             self.want(&mut state);
         }

@@ -13,7 +13,7 @@ use super::work::{Pace, take_all};
 use crate::dispatch::Dispatcher;
 use crate::locks::lock;
 use crate::process::Process;
-use crate::snapshots::attempt::{Attempt, backlog_bytes_kept};
+use crate::snapshots::attempt::{Attempt, OUTGROWN, backlog_bytes_kept};
 use crate::snapshots::watchdog::{STALLED, Watchdog};
 use crate::snapshots::{Last, State};
 
@@ -25,8 +25,6 @@ const OVERRUN_BYTES: (usize, usize) = (4 << 20, 256 << 20);
 /// The least and the most time for which long commands wait while it saves the results of the last ones.
 const CLOSING_MS: (u64, u64) = (200, 10_000);
 const ENDLESS: &str = "values are replaced faster than they can be saved";
-/// No failure: it begins again, since its plain strings would not fit the memory that they came from.
-const OUTGROWN: &str = "compression has begun";
 const TOO_SLOW: &str = "the disk is too slow for the writes that arrive";
 
 /// A core's part.
@@ -53,7 +51,7 @@ pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
     if let Some(outcome) = attempt.file.take_outcome() {
         attempt.is_closed.store(true, Relaxed);
         let ending = lock(&attempt.ending).unwrap_or(Err("it was not finished"));
-        if ending == Err(OUTGROWN) {
+        if attempt.is_outgrown() {
             (state.attempt, state.keeps_closing, state.is_wanted) = (None, false, true);
             return true;
         }
@@ -79,6 +77,9 @@ pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
         end(&mut state, Err(STALLED.to_owned()), dispatcher);
         return true;
     }
+    if attempt.format < format_for(dispatcher.process()) {
+        attempt.close(Err(OUTGROWN));
+    }
     drop(state);
     lock(&attempt.memory).set(
         attempt
@@ -86,9 +87,6 @@ pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
             .backlog_bytes()
             .saturating_sub(backlog_bytes_kept(budget)),
     );
-    if attempt.format < format_for(dispatcher.process()) {
-        attempt.close(Err(OUTGROWN));
-    }
     if !attempt.is_closed() && attempt.are_caught_up.iter().all(|one| one.load(Relaxed)) {
         attempt.finish(dispatcher);
     }
