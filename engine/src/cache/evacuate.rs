@@ -80,12 +80,13 @@ impl Cache {
     }
 
     fn evacuate_among(&mut self, candidates: Candidates, taker: Taker) -> bool {
-        donor::by_preference(&self.lists, &self.slab, candidates)
-            .any(|donor| self.start_evacuation(donor, taker))
-            || candidates.evicting.iter().any(|share| {
-                self.lists.queues(share) != Queues::Parted
-                    && Bin::all_of(share).any(|bin| self.evict_next(bin))
-            })
+        donor::by_preference(&self.lists, &self.slab, candidates).any(|donor| {
+            (donor.has_spare || !self.awaits_unpinning(donor.list.bin()))
+                && self.start_evacuation(donor, taker)
+        }) || candidates.evicting.iter().any(|share| {
+            self.lists.queues(share) != Queues::Parted
+                && Bin::all_of(share).any(|bin| !self.awaits_unpinning(bin) && self.evict_next(bin))
+        })
     }
 
     /// Frees some of the dead trees, and starts to empty a page of nodes if the others have room for its content. So

@@ -116,6 +116,7 @@ impl Cache {
             || self.drop_flushed()
             || self.is_divided() && self.empty_page_of(share)
             || self.grow_limit(self.last_need_of(share))
+            || self.evict_stub_of(share)
     }
 
     /// Gets a page elsewhere for a bin whose next victim is long or young; false if no other bin has older items.

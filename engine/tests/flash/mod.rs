@@ -126,3 +126,26 @@ fn stubs_outlast_a_flood_that_the_disk_does_not_take() {
     assert!(rig.cache.flash_stats().skipped > 20_000);
     assert!((0..7_000).all(|number| rig.cache.has_stub(&rig.cache.key(&name(number)))));
 }
+
+#[test]
+fn stubs_stay_while_leases_pin_the_other_pages() {
+    let mut rig = Rig::new(4 << 20, 64 << 20, Eviction::Lru);
+    fill(&mut rig, 0..4_000, |_| 8_000, LATER);
+    let leases: Vec<_> = (3_000..4_000)
+        .filter_map(|number| {
+            let name = name(number);
+            let key = rig.cache.key(&name);
+            (!rig.cache.has_stub(&key)).then(|| rig.cache.hold(&key, NOW))?
+        })
+        .collect();
+    rig.cache.set_reserved_bytes(512 << 10);
+    for lease in leases {
+        rig.turn();
+        rig.cache.release(lease);
+    }
+    rig.turn();
+    assert_eq!(
+        (rig.cache.len(), rig.cache.is_above_limit()),
+        (4_000, false)
+    );
+}

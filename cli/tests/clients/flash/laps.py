@@ -1,6 +1,7 @@
 """A file that is written many times over keeps what fits, and then what is used."""
 
 import random
+from concurrent.futures import ThreadPoolExecutor
 
 from checks import check
 from cluster import Cluster
@@ -97,3 +98,17 @@ def large_transactions_and_msets_lose_nothing(context):
             pairs = [(f"{lap}:{number}", NOISE[:3_000]) for number in range(6_000)]
             send_all(link, [("MULTI",), *(("SET", *pair) for pair in pairs), ("EXEC",)] if lap % 2 else [("MSET", *(word for pair in pairs for word in pair))])
             require(link.ok("DBSIZE") == 6_000 * (lap + 1), f"lap {lap}: {link.ok('DBSIZE')} keys are left")
+
+
+@check(timeout=120, **ONCE)
+def long_replies_evict_no_cold_keys(context):
+    def read(first):
+        with Connection(server.port, 60) as own:
+            for start in range(first * 300, 12_000, 1_200):
+                for _ in range(2):
+                    own.ok("MGET", *range(start, start + 300))
+
+    with flash_flags(max_memory="64MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link, ThreadPoolExecutor(4) as pool:
+        send_all(link, (("SET", number, NOISE[:8_000]) for number in range(12_000)))
+        list(pool.map(read, range(4)))
+        require(link.ok("DBSIZE") == 12_000, f"{link.ok('DBSIZE')} keys are left")

@@ -13,6 +13,24 @@ use crate::slab::{Bin, ClassId};
 const EVICTIONS_PER_STEP: usize = 128;
 
 impl Cache {
+    /// Whether a bin has stubs that would go only because their share's other pages are pinned. One page of them stands for megabytes.
+    pub(in crate::cache) fn awaits_unpinning(&self, bin: Bin) -> bool {
+        let may_give =
+            |other: Bin| !other.has_stubs() && self.lists.pages_to_go(&self.slab, other) > 0;
+        bin.has_stubs()
+            && self.stats.leased_bytes + self.stats.uncommitted_bytes > 0
+            && self.slab.spares_stubs_of(bin)
+            && (self.stats.uncommitted_bytes > 0 || self.slab.bins_of(bin.share).any(may_give))
+    }
+
+    /// The last resort before a write fails.
+    pub(in crate::cache) fn evict_stub_of(&mut self, share: ShareId) -> bool {
+        ClassId::of_stubs().any(|class| {
+            let bin = Bin::new(share, class);
+            self.awaits_unpinning(bin) && self.evict_next(bin)
+        })
+    }
+
     pub(super) fn evict_for_quota(&mut self) -> Reclaim {
         let Some((quota, mut bytes_left)) = self.tier().take_quota() else {
             return Reclaim::Done;

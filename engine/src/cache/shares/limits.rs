@@ -163,7 +163,11 @@ impl Cache {
             self.postpone_look(bin);
         }
         while self.slab.free_chunks_count(bin) == 0 && self.slab.pages_of(share) >= pages_count {
-            if !(self.free_dead_of(share) || self.evict_next(bin) || self.empty_page_of(share)) {
+            if !(self.free_dead_of(share)
+                || self.evict_next(bin)
+                || self.empty_page_of(share)
+                || self.evict_stub_of(share))
+            {
                 if self.exceeds_maximums {
                     self.shares
                         .usage()
