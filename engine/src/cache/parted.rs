@@ -92,9 +92,11 @@ impl Cache {
         // Under LRU all items belong in the first lists; items already there keep their order.
         let lists = ListId::of_share(share)
             .filter(|list| eviction != Eviction::Lru || list.kind() == ListKind::Main);
+        // Sorting would take the ages of the items that are loaded into an empty list meanwhile.
+        let counts = lists.map(|list| (list, self.lists.count(list)));
         self.unsorted
             .get_or_insert_default()
-            .extend(lists.map(|list| (list, self.lists.count(list))));
+            .extend(counts.filter(|&(_, count)| count > 0));
     }
 
     /// That by which the share evicts in whose page an item lies.
