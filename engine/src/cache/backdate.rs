@@ -4,12 +4,15 @@ use super::Cache;
 use crate::item::Meta;
 use crate::order::{Arrival, ListId, ListKind, Moment, Queues};
 use crate::probe::{self, Evicted};
-use crate::slab::Bin;
+use crate::slab::{Bin, Handle};
 use crate::{Key, Recency, ShareId, Time};
 
 impl Cache {
     /// Moves an item that was just stored to the place of its last use. O(1), and O(lists) now and then.
     pub fn backdate(&mut self, key: &Key<'_>, recency: Recency, arrival: Arrival, now: Time) {
+        if self.flash.is_some() && arrival == Arrival::Unordered {
+            self.expect_cold_victims(now);
+        }
         let Some(handle) = self.find(key) else { return };
         let mut list = self.list_of(handle, self.slab.meta(handle));
         self.lists.remove(&mut self.slab, list, handle);
@@ -44,6 +47,23 @@ impl Cache {
             self.note_insertion(key, list, since);
             self.backdate_queued((key, handle), since);
             self.fit_age_table();
+        }
+    }
+
+    /// Gives a new stub the age of its string. This makes no room, so it may be a part of an eviction.
+    pub(super) fn backdate_stub(&mut self, (key, handle): (&Key<'_>, Handle), idle_ms: u64) {
+        let (list, now) = (
+            self.list_of(handle, self.slab.meta(handle)),
+            Moment::of(self.latest),
+        );
+        self.lists.remove(&mut self.slab, list, handle);
+        if let Some(since) = self.lists.backdate(
+            &mut self.slab,
+            (list, handle),
+            (now, idle_ms),
+            Arrival::Unordered,
+        ) {
+            self.note_insertion(key, list, since);
         }
     }
 

@@ -29,6 +29,8 @@ pub enum Idleness {
 #[derive(Default)]
 pub(super) struct AgeDemand {
     until_ms: u64,
+    /// Until then victims come in no order of age.
+    unordered_until_ms: u64,
     /// The items that searches have looked at. Once these are as many as there are, the table pays.
     searched_count: usize,
     /// What the memory limit counts for the table.
@@ -113,7 +115,21 @@ impl Cache {
         Some(recency.after(self.ms_before_demotion(handle, recency, now).unwrap_or(0)))
     }
 
-    /// A stub's time is that at which its string left the memory.
+    /// Items of any age arrive and go straight to flash, so their stubs need the ages from the table.
+    pub(super) fn expect_cold_victims(&mut self, now: Time) {
+        self.age_demand.unordered_until_ms = now.0.saturating_add(KEPT_MS);
+        self.fill_age_table(0, now);
+    }
+
+    /// How long such a victim has been unused.
+    pub(super) fn idle_ms_of_victim(&self, handle: Handle) -> Option<u64> {
+        (self.latest.0 < self.age_demand.unordered_until_ms).then(|| {
+            self.lists
+                .tabled_idle_ms(&self.slab, handle, Moment::of(self.latest))
+        })?
+    }
+
+    /// A stub's time is mostly that at which its string left the memory.
     fn ms_before_demotion(&self, handle: Handle, recency: Recency, now: Time) -> Option<u64> {
         let bin = Some(self.slab.bin_of(handle)).filter(|bin| bin.has_stubs())?;
         self.eviction_age_ms(bin.share, recency, now)

@@ -96,7 +96,11 @@ impl Cache {
         self.flash.as_mut()?.stats.demoted += 1;
         self.count_demotion(bin.share, bytes);
         self.write_stub((key, new), &layout, stub, &attributes);
+        let idle_ms = self.idle_ms_of_victim(old);
         self.publish(key, new, Some(old), deadline).ok()?;
+        if let Some(ms) = idle_ms {
+            self.backdate_stub((key, new), ms);
+        }
         self.slab
             .set_meta(new, self.slab.meta(new).without(Meta::USED));
         Some(())
