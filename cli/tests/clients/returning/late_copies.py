@@ -63,6 +63,20 @@ def a_late_node_brings_back_what_was_not_written_since(context):
 
 
 @check(timeout=100, **ONCE)
+def merged_keys_stay_on_some_disk(context):
+    with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction") as cluster:
+        late, *others = by_role(cluster)
+        write(late, (("SET", number, 1) for number in range(300)))
+        go_on_without(cluster, late)
+        bring_back(cluster, late)
+        save_and_kill(late)
+        for node in others:
+            node.kill()
+        bring_back(cluster, *cluster.nodes)
+        equal(late.call("DBSIZE"), 300, "keys")
+
+
+@check(timeout=100, **ONCE)
 def a_flush_holds_against_a_late_node(context):
     with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction") as cluster:
         late, other, _ = by_role(cluster)

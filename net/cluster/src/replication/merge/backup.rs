@@ -1,4 +1,7 @@
-//! A late copy that is only in memory is kept until a snapshot has it, since its merge may leave keys behind.
+//! The snapshots that merges wait for.
+//!
+//! A late copy that is only in memory is kept until its node has saved it, since the merge may leave keys behind.
+//! One from a snapshot is kept until the primary has saved it, since its own file will be overwritten.
 
 use crate::Range;
 use crate::replication::Replication;
@@ -12,6 +15,12 @@ pub(super) enum Backup {
     Requested,
     /// Only the merges that leave keys behind wait for another attempt.
     Failed,
+}
+
+impl Backup {
+    pub(super) fn is_under_way(self) -> bool {
+        matches!(self, Self::Wanted | Self::Requested)
+    }
 }
 
 impl Replication {
@@ -39,7 +48,7 @@ impl Replication {
     /// Whether such a snapshot is wanted, under way or to be repeated.
     #[inline]
     pub fn awaits_backup(&self) -> bool {
-        self.merges.backup != Backup::None && self.merges_count() > 0
+        self.merges.backup != Backup::None && self.has_merges()
     }
 
     /// The snapshot has ended, or the node has none.

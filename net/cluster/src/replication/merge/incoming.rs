@@ -1,6 +1,7 @@
-//! The primary's side of a merge: it executes each request once, and confirms the last when its replicas have everything.
+//! The primary's side of a merge: it executes each request once, and confirms the last when its replicas, and perhaps its disk, have everything.
 
 use super::accepted::Accepted;
+use super::backup::Backup;
 use super::message::{Body, Message, Reply, Request, Step};
 use super::{MergeStore, SendMerge, Subject};
 use crate::message::Field;
@@ -22,6 +23,8 @@ pub(super) struct Incoming {
     copy: Option<Box<Accepted>>,
     /// The reply waits until the replicas have this write, or until this time.
     awaited: Option<(Write, Time)>,
+    /// It also waits for a snapshot.
+    awaits_backup: bool,
 }
 
 impl Incoming {
@@ -76,6 +79,7 @@ impl Replication {
                     cursor: 0,
                     copy: None,
                     awaited: None,
+                    awaits_backup: false,
                 }
             }
         };
@@ -134,6 +138,10 @@ impl Replication {
                 if one.cursor != 0 {
                     return Ok(Step::Repeat.into());
                 }
+                if let Some(accepted) = copy.as_mut().filter(|accepted| accepted.copy.is_restored) {
+                    (one.awaits_backup, self.merges.backup) = (true, Backup::Wanted);
+                    accepted.sent = None;
+                }
                 one.awaited = self
                     .last_write(range)
                     .zip(Some(now.plus_ms(MERGE_CONFIRM_MS_MAX)));
@@ -187,7 +195,8 @@ impl Replication {
         if let Some(copy) = one.copy.as_ref().filter(|_| is_confirmed) {
             self.narrow_gap(copy);
         }
-        if one.is_reply_due && one.awaited.is_none() {
+        one.awaits_backup &= self.merges.backup.is_under_way();
+        if one.is_reply_due && one.awaited.is_none() && !one.awaits_backup {
             let header = Header {
                 epoch: self.epoch,
                 from: self.own,

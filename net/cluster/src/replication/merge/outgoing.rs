@@ -232,10 +232,7 @@ impl Replication {
         {
             return false;
         }
-        if subject == Subject::LateCopy
-            && one.is_confirmed()
-            && matches!(self.merges.backup, Backup::Wanted | Backup::Requested)
-        {
+        if subject == Subject::LateCopy && one.is_confirmed() && self.merges.backup.is_under_way() {
             return true;
         }
         if let Some(reply) = one.reply.take() {
