@@ -340,3 +340,16 @@ def replicas_stand_in_for_a_blank_ssd(context):
         with first.connect() as link:
             found = sum(link.call("GET", number) == value for number, value in enumerate(values))
         require(found >= 0.99 * len(values), f"only {found} values are left")
+
+
+@check(timeout=100, **ONCE)
+def ranges_that_have_moved_are_saved_soon(context):
+    with saving_cluster(context, 2, replicas=0, snapshot_every=3_600) as cluster:
+        staying, leaving = cluster.nodes
+        write(staying, [*(("SET", number, 1) for number in range(300)), ("SAVE",)])
+        leaving.terminate()
+        count = staying.info("persistence")["rdb_saves"]
+        wait_until(lambda: staying.info("persistence")["rdb_saves"] != count, 15, "it saves", 0.2)
+        staying.kill()
+        bring_back(cluster, staying)
+        equal(staying.call("DBSIZE"), 300, "keys")

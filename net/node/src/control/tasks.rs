@@ -131,6 +131,10 @@ impl Control<'_> {
         }
         self.count_losses(topology, outcome);
         self.keep_last_copies(topology, &outcome.complete);
+        self.process.snapshots.note_ranges(
+            &outcome.complete,
+            fulmar_engine::Time(self.process.host.boot_ms()),
+        );
         self.shared.set_cluster(topology.cluster());
         self.discovery.membership.learn_cluster(topology.cluster());
         note(topology, self.shared.own);

@@ -36,6 +36,9 @@ use crate::locks::lock;
 const NO_DIRECTORY: CommandError =
     CommandError::Other("snapshots are off: start the server with --snapshot-dir");
 
+/// Ranges move in many steps, which are over after such a pause.
+const MOVES_PAUSE_MS: u64 = 5_000;
+
 /// What the cores share.
 pub(crate) struct Snapshots {
     pub(super) config: Option<SnapshotConfig>,
@@ -83,6 +86,8 @@ pub(crate) struct State {
     pub(super) is_wanted: bool,
     /// The present value of [`SnapshotConfig::every`].
     every: Option<Duration>,
+    /// When the node last changed its ranges, if its file lacks some of them.
+    moved_at: Option<Time>,
     pub(super) last: Last,
     /// All other members stop as well.
     pub(super) is_cluster_stop: bool,
@@ -160,6 +165,7 @@ impl Snapshots {
                 attempt: None,
                 stalled: None,
                 is_wanted: false,
+                moved_at: None,
                 every: config.as_ref().and_then(|config| config.every),
                 last: match config {
                     Some(_) => Last::Planned,
@@ -229,13 +235,26 @@ impl Snapshots {
         attempt::release_stalled(&mut state);
         let idle_ms = u128::from(now.time.0.saturating_sub(state.ended_at.0));
         let is_idle = state.attempt.is_none() && !state.is_file_current();
+        let has_moved = state
+            .moved_at
+            .take_if(|at| is_idle && now.time.0 >= at.0 + MOVES_PAUSE_MS)
+            .is_some();
         if is_idle
             && state
                 .every
-                .is_some_and(|every| idle_ms >= every.as_millis())
+                .is_some_and(|every| has_moved || idle_ms >= every.as_millis())
         {
             self.want(&mut state);
         }
+    }
+
+    /// Brings the next regular snapshot forward if the node has new ranges, since their former holders will save them no more.
+    pub(crate) fn note_ranges(&self, complete: &RangeSet, now: Time) {
+        let mut state = lock(&self.state);
+        state.moved_at = complete
+            .iter()
+            .any(|range| !state.saved_ranges.contains(range))
+            .then_some(now);
     }
 
     /// The seconds between snapshots; 0: there are no regular ones.
