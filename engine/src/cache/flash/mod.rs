@@ -15,7 +15,11 @@ use std::sync::Arc;
 
 use crate::cache::Cache;
 use crate::flash::{Fetch, FlashStats, Log, Tier, Unwritten};
+use crate::limits::PAGE_BYTES;
 use crate::{Key, Lag};
+
+/// A long value may need a new page for each size of its segments, and evicts as soon as it has taken the last free one.
+const CHAIN_MARGIN_BYTES: usize = 4 * PAGE_BYTES;
 
 /// What is left of a cache's part in emptying regions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,7 +73,7 @@ impl Cache {
     pub fn flash_lag(&self, key: Option<&Key<'_>>, bytes: usize) -> Lag {
         self.flash
             .as_ref()
-            .filter(|_| self.lacks_room(key, bytes))
+            .filter(|_| self.lacks_room(key, bytes + CHAIN_MARGIN_BYTES))
             .map_or(Lag::None, |tier| tier.writer.lag(bytes))
     }
 
