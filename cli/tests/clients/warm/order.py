@@ -6,9 +6,12 @@ import time
 
 from checks import check
 from cluster import Cluster
+from flash.cold import flash_flags
+from flash.laps import flood
 from harness import require, wait_until
 from keeping.data import adding, frames, loaded, send_all
 from keeping.migration import tool
+from returning.setup import saving_cluster
 
 ONCE = {"shards": (1,), "only": "fulmar"}
 DAY = 86_400
@@ -60,6 +63,41 @@ def a_restart_keeps_what_s3_fifo_has_learned(context):
     with context.serve(**flags) as server, loaded(server.port) as link:
         write(link, "new:", 2 * room)
         require_kept(link, popular)
+
+
+@check(timeout=90, **ONCE)
+def a_node_loads_the_ages_of_a_share_with_its_own_policy(context):
+    with saving_cluster(context, 2, shares="old PREFIX old: MAX 40% POLICY volatile-lru") as cluster:
+        first, second = cluster.nodes
+        with first.connect() as link:
+            link.ok("SET", "new", 1)
+            ages, dump = {f"old:{number}": DAY for number in range(300)}, link.ok("DUMP", "new")
+            send_all(link, (("RESTORE", key, 900_000, dump, "IDLETIME", DAY) for key in ages))
+        second.terminate()
+        second.start()
+        cluster.wait_ready()
+        with second.connect() as link:
+            require_ages(link, ages, "after a restart")
+
+
+@check(timeout=120, **ONCE)
+def a_new_node_keeps_the_read_keys_on_its_flash(context):
+    with flash_flags(max_memory="16MiB", flash_size="72MiB") as flags, Cluster(context, 1, max_memory="256MiB") as cluster:
+        with cluster.nodes[0].connect() as link:
+            flood(link, "old", range(3_000))
+            time.sleep(1)
+            popular = [f"old:{number}" for number in range(0, 3_000, 2)]
+            link.ok("TOUCH", *popular)
+            time.sleep(1)
+        new = cluster.make_node()
+        new.flags.update(flags)
+        new.start()
+        cluster.wait_ready(60, owners=2, copies=2)
+        cluster.nodes[0].terminate()
+        with new.connect() as link:
+            flood(link, "new", range(2_100))
+            require(link.ok("DBSIZE") < 4_200, "it is not full")
+            require_kept(link, popular)
 
 
 def restore_aged(link):
