@@ -254,7 +254,7 @@ impl Log {
     ///
     /// # Panics
     /// If `offset` is before the oldest entry, or inside one.
-    #[inline]
+    #[inline(always)]
     pub fn at(&self, offset: LogOffset) -> Option<(LogEntry<'_>, LogOffset)> {
         assert!(offset.0 >= self.oldest, "the cursor fell out of the log");
         let (mut offset, mut place) = (offset.0, self.place(offset.0));

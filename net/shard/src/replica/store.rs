@@ -159,6 +159,11 @@ impl ShardStore<'_> {
         let (value, budget) = (item.value(), self.budget);
         let source = (item.collection()).map(|collection| Source { collection, budget });
         let (record, stamp) = (ItemRecord::of(item), item.stamp().map(Stamp::from_bits));
+        let parts: &mut dyn Iterator<Item = &[u8]> = match item.plain_slice() {
+            Some(whole) => &mut std::iter::once(whole),
+            // Many visitors want only the head, so nothing is decompressed for them.
+            None => &mut std::iter::once(&value).flat_map(|value| value.parts()),
+        };
         visit(ItemView {
             key: name,
             attributes: &record.encode_attributes(self.time),
@@ -170,8 +175,7 @@ impl ShardStore<'_> {
                     self.time,
                 )
             },
-            // Many visitors want only the head, so nothing is decompressed for them.
-            parts: &mut std::iter::once(&value).flat_map(|value| value.parts()),
+            parts,
             elements: source.as_ref().map(|source| source as &dyn Elements),
         });
     }

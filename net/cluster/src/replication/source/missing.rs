@@ -117,6 +117,13 @@ impl MissingKeys {
     /// The key's whole value has arrived, or the fact that it has none.
     #[inline]
     pub(super) fn note_arrived(&mut self, key: &[u8], now: Time) {
+        if !self.awaited.is_empty() || !self.arrived.is_empty() {
+            self.mark_arrived(key, now);
+        }
+    }
+
+    #[cold]
+    fn mark_arrived(&mut self, key: &[u8], now: Time) {
         if let Some((key, missing)) = self.awaited.remove_entry(key) {
             if self.arrived.len() >= MISSING_KEYS_MAX {
                 self.arrived.pop_first();
