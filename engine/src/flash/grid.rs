@@ -53,12 +53,15 @@ impl Grid {
 
     /// The regions that have some of these bytes, and how many. A record lies in one, unless it is from another grid.
     pub(super) fn pieces(self, offset: u64, bytes: u64) -> impl Iterator<Item = (usize, u64)> {
-        (self.region_at(offset)..=self.region_at(offset + bytes - 1)).map(move |region| {
+        self.divide(offset..offset + bytes)
+            .map(|(region, part)| (region, part.end - part.start))
+    }
+
+    /// The same with their offsets.
+    pub(super) fn divide(self, bytes: Range<u64>) -> impl Iterator<Item = (usize, Range<u64>)> {
+        (self.region_at(bytes.start)..=self.region_at(bytes.end - 1)).map(move |region| {
             let span = self.span(region);
-            (
-                region,
-                span.end.min(offset + bytes) - span.start.max(offset),
-            )
+            (region, span.start.max(bytes.start)..span.end.min(bytes.end))
         })
     }
 }

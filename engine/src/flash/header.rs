@@ -6,6 +6,8 @@
 //! ```
 //! Version 1 ends behind the length of the file. It was a ring, and its positions, whose top bit is 0, count all bytes ever written.
 
+use std::ops::Range;
+
 use super::BLOCK_BYTES;
 use super::grid::Grid;
 
@@ -174,6 +176,14 @@ impl Header {
                     && (generation == Generation::MIXED
                         || Some(generation) == Generation::of(position))
             })
+    }
+
+    /// The regions that no snapshot points into.
+    pub(super) fn unsaved_spans(&self) -> impl Iterator<Item = Range<u64>> {
+        let grid = Grid::new(self.file_bytes);
+        (0..grid.count)
+            .filter(|&region| !self.regions[region].is_saved)
+            .map(move |region| grid.span(region))
     }
 
     /// The same file with another length.

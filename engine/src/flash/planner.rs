@@ -67,8 +67,8 @@ pub(super) struct Planner {
 
 impl Planner {
     /// True if the caches have a new task.
-    pub(super) fn plan(&mut self, space: &Space, shares: &Shares, has_writers: bool) -> bool {
-        let regions = &*space.regions;
+    pub(super) fn plan(&mut self, space: &mut Space, shares: &Shares, has_writers: bool) -> bool {
+        let regions = Arc::clone(&space.regions);
         let is_above = |bytes: u64, percent: u64| bytes > regions.grid.bytes / 100 * percent;
         let is_full = is_above(regions.all_live_bytes(), FULL_PERCENT)
             || space.spare_count() < space.wanted_count()
@@ -109,7 +109,7 @@ impl Planner {
         victims.is_some() || quota.is_some()
     }
 
-    fn choose_victims(&self, space: &Space, is_full: bool) -> Option<Victims> {
+    fn choose_victims(&self, space: &mut Space, is_full: bool) -> Option<Victims> {
         let sparse = (space.spare_count() < space.wanted_count())
             .then(|| self.sparse_regions(space, is_full));
         sparse.flatten().or_else(|| {
@@ -123,7 +123,7 @@ impl Planner {
     }
 
     /// Several at once, since each task has all stubs looked at.
-    fn sparse_regions(&self, space: &Space, is_full: bool) -> Option<Victims> {
+    fn sparse_regions(&self, space: &mut Space, is_full: bool) -> Option<Victims> {
         let percent_max = if is_full {
             COMPACTED_PERCENT_MAX_IF_FULL
         } else {
@@ -138,7 +138,7 @@ impl Planner {
             .filter(|&(bytes, _)| bytes <= space.regions.grid.region_bytes / 100 * percent_max)
             .collect();
         sparse.sort_unstable();
-        let &(_, emptiest) = sparse.first()?;
+        let &(least_bytes, emptiest) = sparse.first()?;
         let mut room = space.room_bytes(Stream::Moved) / 100 * COMPACTED_PERCENT_MAX;
         let fitting = sparse
             .iter()
@@ -149,11 +149,14 @@ impl Planner {
             });
         let mut regions: Vec<_> = fitting.collect();
         regions.sort_unstable();
-        // A file of version 1 has no spare region. By their order of use, most records might go before one is empty.
-        let are_given_up = regions.is_empty();
-        if are_given_up {
+        let lacks_region = regions.is_empty();
+        if lacks_region {
             regions.push((!space.awaits_header() && self.tried.is_empty()).then_some(emptiest)?);
         }
+        // A file of version 1 has no leftovers. By their order of use, most records might go before a region is empty.
+        let are_given_up = space.drop_leftovers_of(&regions) / 100 * COMPACTED_PERCENT_MAX
+            < least_bytes
+            && lacks_region;
         Some(Victims {
             regions,
             are_given_up,

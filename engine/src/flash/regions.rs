@@ -79,6 +79,8 @@ impl Regions {
             || (1..=self.found.ring_bytes).contains(&self.ring_head.wrapping_sub(position));
         self.pieces(position, bytes)
             .all(|(region, _)| match self.generation(region) {
+                // It was moved into a leftover.
+                Generation::MIXED if own == Some(Generation::MIXED) => true,
                 Generation::MIXED => {
                     (own.is_some() || is_in_ring()) && self.found.has(position, bytes)
                 }

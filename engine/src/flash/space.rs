@@ -49,6 +49,8 @@ pub(super) struct Space {
     retired: VecDeque<(usize, u64)>,
     /// For each stream: its region, and what is left of that.
     open: [Option<(usize, Range<u64>)>; 2],
+    /// The spare regions of a file of another size, by the region that they lie in now. Compaction begins there if none is empty.
+    leftovers: Vec<(usize, Range<u64>)>,
     opened_count: u64,
     first_generation: Generation,
     /// Rises when the header has to be written.
@@ -79,6 +81,11 @@ impl Space {
             ready: VecDeque::new(),
             retired: VecDeque::new(),
             open: [None, None],
+            leftovers: regions
+                .found
+                .unsaved_spans()
+                .flat_map(|span| regions.grid.divide(span))
+                .collect(),
             opened_count: 0,
             first_generation,
             revision: (header.file_bytes != regions.found.file_bytes).into(),
@@ -167,13 +174,17 @@ impl Space {
         bytes_max: usize,
     ) -> Option<Extent> {
         self.is_wanted = true;
-        if self.open[stream as usize]
-            .as_ref()
-            .is_none_or(|(_, rest)| rest.end - rest.start < bytes_min as u64)
+        let fits = |(_, rest): &(usize, Range<u64>)| rest.end - rest.start >= bytes_min as u64;
+        let (region, rest) = if self.open[stream as usize].as_ref().is_some_and(fits)
+            || self.open_next(stream).is_some()
         {
-            self.open_next(stream)?;
-        }
-        let (region, rest) = self.open[stream as usize].as_mut()?;
+            self.open[stream as usize].as_mut()?
+        } else if stream == Stream::Moved {
+            self.drop_leftovers_of(&[]);
+            self.leftovers.iter_mut().find(|one| fits(one))?
+        } else {
+            return None;
+        };
         let len = usize::try_from(rest.end - rest.start).ok()?.min(bytes_max);
         let position = self.regions.generation(*region).position(rest.start);
         rest.start += len as u64;
@@ -182,6 +193,17 @@ impl Space {
             len,
             pin: self.regions.pin(*region),
         })
+    }
+
+    /// Also drops those of the regions that were reused. Returns the bytes of the others.
+    pub(super) fn drop_leftovers_of(&mut self, victims: &[usize]) -> u64 {
+        self.leftovers.retain(|(region, _)| {
+            !victims.contains(region) && self.regions.generation(*region) == Generation::MIXED
+        });
+        self.leftovers
+            .iter()
+            .map(|(_, rest)| rest.end - rest.start)
+            .sum()
     }
 
     fn open_next(&mut self, stream: Stream) -> Option<()> {

@@ -163,6 +163,19 @@ fn a_file_of_another_size_keeps_its_values() {
 }
 
 #[test]
+fn a_file_shrinks_although_no_region_is_empty() {
+    let mut rig = filled(percent(90), Eviction::Lru);
+    (0..percent(90))
+        .filter(|number| number % 3 != 0)
+        .for_each(|number| _ = rig.cache.delete(&rig.cache.key(&name(number)), NOW));
+    let stubs = save(&mut rig, percent(90));
+    let mut rig = restart(rig, FILE / 2, &stubs);
+    assert_eq!(kept(&mut rig, 0..percent(90)), stubs.len());
+    save(&mut rig, 0);
+    assert_eq!(rig.file.len(), FILE / 2);
+}
+
+#[test]
 fn the_keys_of_a_failed_write_go_at_once() {
     let mut rig = filled(100, Eviction::Lru);
     (0..10).for_each(|number| assert!(rig.cache.demote_now(&rig.cache.key(&name(number)))));

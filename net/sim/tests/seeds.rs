@@ -7,7 +7,9 @@ use fulmar_sim::{Bug, Excuse, Plan, run, shrink};
 
 /// `.ci/long seeds` runs more, and checks that no checker is idle.
 const SEEDS_COUNT: u64 = 10;
-const SEEDS_OF_MENDED_FAULTS: [u64; 4] = [
+const SEEDS_OF_MENDED_FAULTS: [u64; 5] = [
+    // A flash file shrinks while each region has some records.
+    233_361_585_285_011,
     // A minority cancels an INCR that the majority has executed, and its branch ends before it can repeat that.
     190_471_696_950_117,
     // A range moves during FLUSHALL.
