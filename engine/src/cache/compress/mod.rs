@@ -55,7 +55,7 @@ pub(super) struct Compression {
     backlog: Option<Backlog>,
     /// There is one with the backlog, but it is taken out during a step.
     workspace: Option<Box<Workspace>>,
-    /// An older plain string is being replaced, which gives its share more memory back than it takes.
+    /// A pass is compressing a string, which gives its share about as much memory back as it takes, or more.
     pub(super) is_shrinking: bool,
     /// This cache's part of what all caches share.
     shared_bytes: usize,
@@ -237,7 +237,7 @@ impl Cache {
         key_of(&self.slab, handle).clone_into(&mut workspace.key);
         let (range, hash) = self.range_and_hash(handle);
         let key = Key::new(&workspace.key, range, hash);
-        self.compression.is_shrinking = is_of_pass && old.is_none();
+        self.compression.is_shrinking = is_of_pass && matches!(form, Form::Compressed(_));
         let replaced = self.replace_stored((&key, handle), form, since);
         self.compression.is_shrinking = false;
         if let Some(new) = replaced {
