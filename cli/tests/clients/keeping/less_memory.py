@@ -31,7 +31,7 @@ def saved(context, commands):
 
 @contextlib.contextmanager
 def smaller(context, folder, **options):
-    with crashing(context, snapshot_dir=folder, max_memory="32MiB", **options) as server, loaded(server.port) as link:
+    with crashing(context, snapshot_dir=folder, max_memory="32MiB", compression="off", **options) as server, loaded(server.port) as link:
         yield server, link
 
 
