@@ -7,7 +7,9 @@ use fulmar_sim::{Bug, Excuse, Plan, run, shrink};
 
 /// `.ci/long seeds` runs more, and checks that no checker is idle.
 const SEEDS_COUNT: u64 = 10;
-const SEEDS_OF_MENDED_FAULTS: [u64; 5] = [
+const SEEDS_OF_MENDED_FAULTS: [u64; 6] = [
+    // The only snapshot of a range is from a branch that began it empty.
+    112_044_683_305_209,
     // A flash file shrinks while each region has some records.
     233_361_585_285_011,
     // A minority cancels an INCR that the majority has executed, and its branch ends before it can repeat that.

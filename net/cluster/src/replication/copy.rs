@@ -194,7 +194,9 @@ impl RangeCopy {
     ) -> Option<Position> {
         // Until the next decision, no other side can have discarded that branch.
         let has_saved_branch = self.saved_branch() == Some(epoch);
-        let position = self.position_by(|fork| has_saved_branch || self.counts(fork))?;
+        // Without a position, an empty start would pass for a complete snapshot.
+        let counts_all = has_saved_branch || self.is_saved_empty_start();
+        let position = self.position_by(|fork| counts_all || self.counts(fork))?;
         Some(Position {
             range: self.range,
             term: if self.is_of_decided() {
