@@ -7,7 +7,9 @@ use fulmar_sim::{Bug, Excuse, Plan, run, shrink};
 
 /// `.ci/long seeds` runs more, and checks that no checker is idle.
 const SEEDS_COUNT: u64 = 10;
-const SEEDS_OF_MENDED_FAULTS: [u64; 6] = [
+const SEEDS_OF_MENDED_FAULTS: [u64; 7] = [
+    // The strings of a small node expire, and the tables of compression leave no room for its replicas.
+    54_993_777_588_294,
     // The only snapshot of a range is from a branch that began it empty.
     112_044_683_305_209,
     // A flash file shrinks while each region has some records.

@@ -178,6 +178,8 @@ impl Learner {
         state.is_short = is_on && (is_early || room.is_short(state.is_short));
         if !state.is_short {
             (state.plan, state.schedules) = Default::default();
+        } else if room.is_crowded_by_tables(&state.reports) {
+            state.plan = None;
         }
         let mut pressures = [Pressure::None; SHARES_MAX];
         for (id, _) in shares.iter().filter(|_| is_on) {

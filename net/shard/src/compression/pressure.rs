@@ -32,6 +32,7 @@ pub(super) struct Report {
     evictable: usize,
     saved: u64,
     pub(super) values: u64,
+    tables: u64,
     pub(super) has_pass: bool,
     /// The memory and the traffic of each share.
     pub(super) shares: [(usize, Traffic); SHARES_MAX],
@@ -39,11 +40,13 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn of(cache: &Cache) -> Self {
+        let stats = cache.stats();
         let mut report = Self {
             spare: cache.spare_bytes(),
             evictable: cache.evictable_bytes(),
             saved: cache.saved_bytes(),
-            values: cache.stats().value_bytes,
+            values: stats.value_bytes,
+            tables: stats.compression_bytes,
             has_pass: cache.owed_effort() == Some(Effort::Fast) || cache.has_strays(),
             shares: Default::default(),
         };
@@ -105,6 +108,13 @@ impl<'a> Room<'a> {
                 .shares
                 .iter()
                 .any(|(id, share)| is_short(self.free_of(id), share.bytes_max))
+    }
+
+    /// Whether the node needs the memory of compression's tables, which exceeds that of all its values.
+    pub(super) fn is_crowded_by_tables(&self, reports: &[Report]) -> bool {
+        let sum = |of: fn(&Report) -> u64| reports.iter().map(of).sum::<u64>();
+        self.free < self.tight_bytes(self.budget.limit())
+            && sum(|one| one.values + one.saved) < sum(|one| one.tables)
     }
 
     pub(super) fn pressure_on(&self, share: ShareId, is_short: bool) -> Pressure {
