@@ -93,7 +93,8 @@ pub(super) const REWRITTEN_SHARE: f64 = 0.015;
 /// The highest planned use of a flash file. It evicts from 75 % on.
 pub(super) const FLASH_SHARE_MAX: f64 = 0.7;
 
-/// How often a value is written, with compaction, if this share of the file is live and overwrites are random. This is a model.
+/// How often a value is written, with compaction, if this share of the file is live and overwrites are random. This model is 5 to 17 % above
+/// what `docs/reference/performance.md` has measured.
 pub(super) fn write_amplification(used_share: f64) -> f64 {
     (0.5 / (0.92 - used_share.min(FLASH_SHARE_MAX))).max(1.0)
 }
