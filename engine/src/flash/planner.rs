@@ -153,10 +153,10 @@ impl Planner {
         if lacks_region {
             regions.push((!space.awaits_header() && self.tried.is_empty()).then_some(emptiest)?);
         }
+        let leftover_bytes = space.drop_leftovers_of(&regions);
         // A file of version 1 has no leftovers. By their order of use, most records might go before a region is empty.
-        let are_given_up = space.drop_leftovers_of(&regions) / 100 * COMPACTED_PERCENT_MAX
-            < least_bytes
-            && lacks_region;
+        let are_given_up =
+            lacks_region && leftover_bytes / 100 * COMPACTED_PERCENT_MAX < least_bytes;
         Some(Victims {
             regions,
             are_given_up,

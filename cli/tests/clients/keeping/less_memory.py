@@ -31,7 +31,7 @@ def saved(context, commands):
 
 @contextlib.contextmanager
 def smaller(context, folder, **options):
-    with crashing(context, snapshot_dir=folder, max_memory="32MiB", compression="off", **options) as server, loaded(server.port) as link:
+    with crashing(context, snapshot_dir=folder, max_memory="32MiB", **options) as server, loaded(server.port) as link:
         yield server, link
 
 
@@ -51,7 +51,7 @@ def the_most_recently_used_stay(context):
     for mib, least in ((0, 28_000), (12, 12_000)):
         folder = saved(context, strings(range(COUNT)) + large_list(mib))
         for shards, policy in ((2, "lru"), (3, "lru"), (1, "noeviction"), (2, "noeviction")):
-            with smaller(context, folder, shards=shards, eviction=policy) as (server, link):
+            with smaller(context, folder, shards=shards, eviction=policy, compression="off") as (server, link):
                 require_newest(link, range(COUNT), least, f"{shards} shards, {policy}, a list of {mib} MiB")
                 equal(link.ok("LLEN", "large"), 5_000 * mib, "the list")
                 equal("did not fit" in server.log_tail(), policy == "noeviction", "the error in the log")

@@ -32,6 +32,15 @@ def bring_back(cluster, *nodes):
     cluster.wait_ready()
 
 
+def begin_queue_anew(cluster):
+    """Returns a dead node whose snapshot has an old job, and one that has taken a new job since."""
+    late, other, _ = by_role(cluster, "jobs")
+    write(late, [("RPUSH", "jobs", "old")])
+    go_on_without(cluster, late)
+    write(other, [("RPUSH", "jobs", "new")])
+    return late, other
+
+
 @contextlib.contextmanager
 def imported(context, cluster, path):
     """A spare server with the keys of a snapshot."""
@@ -90,10 +99,7 @@ def a_flush_holds_against_a_late_node(context):
 @check(timeout=100, **ONCE)
 def a_file_with_unmerged_jobs_is_kept(context):
     with saving_cluster(context, 3, replicas=0, eviction="noeviction") as cluster:
-        late, other, _ = by_role(cluster, "jobs")
-        write(late, [("RPUSH", "jobs", "old")])
-        go_on_without(cluster, late)
-        write(other, [("RPUSH", "jobs", "new")])
+        late, other = begin_queue_anew(cluster)
         bring_back(cluster, late)
         equal(other.call("LRANGE", "jobs", 0, -1), [b"new"], "the queue")
         wait_until(lambda: late.log_lines("keys are lost"), 10, "the loss is logged")
@@ -107,10 +113,7 @@ def a_file_with_unmerged_jobs_is_kept(context):
 @check(timeout=100, **ONCE)
 def a_merge_waits_until_its_file_is_marked_as_kept(context):
     with saving_cluster(context, 3, replicas=0, eviction="noeviction") as cluster:
-        late, other, _ = by_role(cluster, "jobs")
-        write(late, [("RPUSH", "jobs", "old")])
-        go_on_without(cluster, late)
-        write(other, [("RPUSH", "jobs", "new")])
+        late, _ = begin_queue_anew(cluster)
         obstacle = f"{late.flags['snapshot_dir']}/cache.snapshot.keep.new"
         os.mkdir(obstacle)
         late.start()

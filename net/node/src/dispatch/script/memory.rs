@@ -9,6 +9,7 @@ use fulmar_shard::{Account, Charge, Claim, Purpose, ShardIndex, ShardSet, Writes
 use super::room::ScriptRoom;
 use super::undo::Undo;
 use crate::dispatch::held_shards::HeldShards;
+use crate::dispatch::room::bytes_of;
 
 /// A script needs up to this many times the length of its commands' replies to return them.
 const REPLY_FACTOR: usize = 6;
@@ -95,7 +96,7 @@ impl ScriptMemory {
     #[inline]
     pub(super) fn begin_write(
         &mut self,
-        spec: &CommandSpec,
+        spec: &'static CommandSpec,
         args: &[&[u8]],
         shards: &mut HeldShards<'_, '_>,
     ) -> Result<(), CommandError> {
@@ -108,7 +109,7 @@ impl ScriptMemory {
             return Ok(());
         }
         let stores = spec.flags.contains(Flags::DENY_OOM);
-        let bytes = self.input_bytes.max(args.iter().map(|arg| arg.len()).sum());
+        let bytes = self.input_bytes.max(bytes_of(&(spec, args)));
         let claim = |writes, shards: &mut HeldShards<'_, '_>| match self.claim {
             Some(_) => budget
                 .admits(writes, ShareSet(shares.0 & !self.shares.0), shards)
