@@ -86,6 +86,21 @@ def merged_keys_stay_on_some_disk(context):
 
 
 @check(timeout=100, **ONCE)
+def a_file_is_kept_if_the_primary_cannot_save_its_keys(context):
+    with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction") as cluster:
+        late, *others = by_role(cluster)
+        write(late, (("SET", number, 1) for number in range(300)))
+        go_on_without(cluster, late)
+        for node in others:
+            os.mkdir(f"{node.flags['snapshot_dir']}/cache.snapshot.new")
+        bring_back(cluster, late)
+        with imported(context, cluster, kept_file(late)) as spare:
+            equal(spare.call("DBSIZE"), 300, "keys in the kept file")
+        for node in others:
+            node.kill()
+
+
+@check(timeout=100, **ONCE)
 def a_flush_holds_against_a_late_node(context):
     with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction") as cluster:
         late, other, _ = by_role(cluster)

@@ -1,7 +1,7 @@
 //! The snapshots that merges wait for.
 //!
 //! A late copy that is only in memory is kept until its node has saved it, since the merge may leave keys behind.
-//! One from a snapshot is kept until the primary has saved it, since its own file will be overwritten.
+//! One from a snapshot is kept until the primary has saved it, since its own file will be overwritten. If that fails, the file is kept.
 
 use crate::Range;
 use crate::replication::Replication;

@@ -205,6 +205,7 @@ impl Replication {
                 number: one.number,
                 group: 0,
             };
+            one.reply.is_unsaved = self.merges.backup == Backup::Failed;
             let mut bytes = Vec::new();
             Message {
                 range,

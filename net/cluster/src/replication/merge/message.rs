@@ -59,6 +59,8 @@ pub(super) struct Reply {
     pub(super) step: Step,
     /// The request's items that were not stored, although somebody may miss them.
     pub(super) unmerged_count: u32,
+    /// The primary's last snapshot for a merge has failed.
+    pub(super) is_unsaved: bool,
 }
 
 /// What the sender is to do.
@@ -77,6 +79,7 @@ impl From<Step> for Reply {
         Self {
             step,
             unmerged_count: 0,
+            is_unsaved: false,
         }
     }
 }
@@ -84,7 +87,7 @@ impl From<Step> for Reply {
 structs! {
     Message { range, subject, term, body }
     LateCopy { point, is_complete, is_restored, is_live, overdue_ms }
-    Reply { step, unmerged_count }
+    Reply { step, unmerged_count, is_unsaved }
 }
 
 impl Field for Subject {

@@ -225,12 +225,19 @@ impl Replication {
         now: Time,
         send: &mut SendMerge<'_>,
     ) -> bool {
-        if !self
+        let Some(copy) = self
             .copies
             .get(range)
-            .is_some_and(|copy| copy.has_to_merge(subject))
-        {
+            .filter(|copy| copy.has_to_merge(subject))
+        else {
             return false;
+        };
+        let has_only_file = copy.is_restored
+            && one
+                .reply
+                .is_some_and(|reply| reply.step == Step::Finish && reply.is_unsaved);
+        if has_only_file && !self.keep_snapshot(one) {
+            return true;
         }
         if subject == Subject::LateCopy && one.is_confirmed() && self.merges.backup.is_under_way() {
             return true;
@@ -266,14 +273,12 @@ impl Replication {
             one.make_request((copy, subject), (self.merges.overdue_ms, now), store);
         }
         // After the end the primary takes this copy no more, so a restart would not find these keys unmerged again.
-        if matches!(one.stage, Stage::End) && one.unmerged_count > 0 && now >= one.sends_at {
-            if self.merges.backup != Backup::None {
-                return true;
-            }
-            self.merges.awaits_kept_snapshot |= !std::mem::replace(&mut one.keeps_snapshot, true);
-            if self.merges.awaits_kept_snapshot {
-                return true;
-            }
+        if matches!(one.stage, Stage::End)
+            && one.unmerged_count > 0
+            && now >= one.sends_at
+            && (self.merges.backup != Backup::None || !self.keep_snapshot(one))
+        {
+            return true;
         }
         let header = Header {
             epoch: self.epoch,
@@ -290,6 +295,12 @@ impl Replication {
             );
         }
         true
+    }
+
+    /// Asks once that this node's snapshot is kept. True when it is.
+    fn keep_snapshot(&mut self, one: &mut Outgoing) -> bool {
+        self.merges.awaits_kept_snapshot |= !std::mem::replace(&mut one.keeps_snapshot, true);
+        !self.merges.awaits_kept_snapshot
     }
 
     fn finish_merge(&mut self, range: Range, subject: Subject) {
