@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from checks import check
 from compressed.values import FILLING, MEMORY, ONCE, info, require_all, value
 from harness import require, wait_until
+from keeping.data import send_all
 from resp import Connection, encode
 
 # Twice the memory.
@@ -40,6 +41,16 @@ def in_a_share_beside_noise(context):
             for prefix in ("kept", "small"):
                 pipe(link, "one", numbers, prefix)
                 require_all(link, "one", numbers, prefix)
+
+
+@check(timeout=120, **ONCE)
+def by_large_commands_into_a_share(context):
+    numbers = range(24_000)
+    with context.serve(max_memory="256MiB", compression=None, shares="pages PREFIX page: MAX 14mb POLICY noeviction") as server, \
+            Connection(server.port, 60) as link:
+        batches = [numbers[start:start + 1_500] for start in numbers[::1_500]]
+        send_all(link, [("MSET", *(word for number in batch for word in (f"page:{number}", value("one", number)))) for batch in batches])
+        require_all(link, "one", numbers)
 
 
 @check(timeout=120, **ONCE)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use fulmar_commands::table::Scope;
 use fulmar_engine::{Key, Lag, Time};
-use fulmar_shard::{Account, Charge, ShardMask};
+use fulmar_shard::{Account, Budget, Charge, Now, ShardMask};
 
 use super::Dispatcher;
 use super::halt::{Attempt, Event};
@@ -28,6 +28,45 @@ struct Room {
     wanted_bytes: usize,
     grown_at: Time,
     asked_at: Time,
+}
+
+impl Room {
+    /// Takes one turn's steps. True if it has collected memory, which others would take if the write waited any longer.
+    fn grow(
+        &mut self,
+        budget: &Budget,
+        (key, shards): (&Key<'_>, &ShardMask),
+        tokens: &mut Tokens<'_>,
+        now: Now,
+    ) -> Attempt<bool> {
+        for _ in 0..=self.wanted_bytes.div_ceil(STEP_BYTES * TURNS_COUNT) {
+            if self
+                .charge
+                .bytes()
+                .saturating_add_signed(budget.available())
+                >= self.wanted_bytes
+            {
+                return Ok(self.charge.bytes() > 0);
+            }
+            if now.time.0 >= self.grown_at.0 + WAIT_MS_MAX {
+                return Ok(self.wanted_bytes > 0);
+            }
+            if prepare_writes((Some(key), STEP_BYTES), shards, tokens, now) == Lag::Much
+                || budget.awaits_flash(tokens)
+            {
+                break;
+            }
+            let wanted = budget.available() + STEP_BYTES.cast_signed();
+            if budget.make_room(wanted, usize::MAX, tokens).is_err() {
+                return Ok(false);
+            }
+            if let free @ 1.. = budget.available() {
+                self.charge.set(self.charge.bytes() + free.unsigned_abs());
+                self.grown_at = now.time;
+            }
+        }
+        Err(Event::Disk.into())
+    }
 }
 
 impl CollectedRooms {
@@ -58,38 +97,7 @@ impl Dispatcher<'_> {
                 grown_at: now.time,
                 asked_at: now.time,
             });
-        let mut result = Err(Event::Disk.into());
-        for _ in 0..=room.wanted_bytes.div_ceil(STEP_BYTES * TURNS_COUNT) {
-            let has_all = room
-                .charge
-                .bytes()
-                .saturating_add_signed(budget.available())
-                >= room.wanted_bytes;
-            if has_all || now.time.0 >= room.grown_at.0 + WAIT_MS_MAX {
-                result = Ok(room.wanted_bytes > 0);
-                break;
-            }
-            if prepare_writes((Some(key), STEP_BYTES), shards, tokens, now) == Lag::Much
-                || budget.awaits_flash(tokens)
-            {
-                break;
-            }
-            if budget
-                .make_room(
-                    budget.available() + STEP_BYTES.cast_signed(),
-                    usize::MAX,
-                    tokens,
-                )
-                .is_err()
-            {
-                result = Ok(false);
-                break;
-            }
-            if let free @ 1.. = budget.available() {
-                room.charge.set(room.charge.bytes() + free.unsigned_abs());
-                room.grown_at = now.time;
-            }
-        }
+        let result = room.grow(budget, (key, shards), tokens, now);
         if result.is_ok() {
             room.wanted_bytes = 0;
             room.charge.set(0);
