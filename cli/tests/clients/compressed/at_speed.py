@@ -45,12 +45,13 @@ def in_a_share_beside_noise(context):
 
 @check(timeout=120, **ONCE)
 def by_large_commands_into_a_share(context):
-    numbers = range(24_000)
-    with context.serve(max_memory="256MiB", compression=None, shares="pages PREFIX page: MAX 14mb POLICY noeviction") as server, \
-            Connection(server.port, 60) as link:
-        batches = [numbers[start:start + 1_500] for start in numbers[::1_500]]
-        send_all(link, [("MSET", *(word for number in batch for word in (f"page:{number}", value("one", number)))) for batch in batches])
-        require_all(link, "one", numbers)
+    numbers = range(20_000)
+    for count in 300, 1_500:
+        with context.serve(max_memory="256MiB", compression=None, shares="pages PREFIX page: MAX 20mb POLICY noeviction") as server, \
+                Connection(server.port, 60) as link:
+            batches = [numbers[start:start + count] for start in numbers[::count]]
+            send_all(link, [("MSET", *(word for number in batch for word in (f"page:{number}", value("one", number)))) for batch in batches])
+            require_all(link, "one", numbers)
 
 
 @check(timeout=120, **ONCE)

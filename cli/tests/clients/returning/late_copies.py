@@ -96,7 +96,7 @@ def a_file_is_kept_if_the_primary_cannot_save_its_keys(context):
         bring_back(cluster, late)
         with imported(context, cluster, kept_file(late)) as spare:
             equal(spare.call("DBSIZE"), 300, "keys in the kept file")
-        for node in others:
+        for node in cluster.nodes:
             node.kill()
 
 

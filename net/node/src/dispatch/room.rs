@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fulmar_commands::table::{CommandId, Flags, Scope};
-use fulmar_engine::{Database, Key, Lag, Time};
+use fulmar_engine::{Database, Key, Lag, ShareSet, Time};
 use fulmar_shard::{Now, Shard, ShardIndex, ShardMask};
 
 use super::Dispatcher;
@@ -20,6 +20,8 @@ pub(super) const WAIT_MS_MAX: u64 = 1_000;
 const LATE_MS_MAX: u64 = 400;
 /// All writes that have waited for one key try again within this time.
 const RETRY_MS: u64 = 5;
+/// A larger write may claim more than compression keeps free.
+const CLAIMED_BYTES: usize = 64 << 10;
 /// A larger write [collects](super::collected_room) its room.
 const LARGE_BYTES: usize = 1 << 20;
 /// These need no room if their key has a plain string of at least their own length.
@@ -105,7 +107,7 @@ impl Dispatcher<'_> {
     ) -> Attempt {
         let (spec, args) = command;
         let bytes = bytes_of(&command);
-        if bytes > LARGE_BYTES {
+        if bytes > CLAIMED_BYTES {
             return self.await_room(&[command], (key.database(), &shard.into()), tokens);
         }
         let mut lag = tokens
@@ -140,6 +142,9 @@ impl Dispatcher<'_> {
         };
         let first = storing().flat_map(|(spec, args)| spec.keys_in(args)).next();
         let key = first.map(|key| self.placement.place(key).1.in_database(database));
+        if let Some(key) = key.as_ref().filter(|_| bytes > CLAIMED_BYTES) {
+            self.await_claim(commands, (key, shards), tokens)?;
+        }
         if let Some(key) = key.as_ref().filter(|_| bytes > LARGE_BYTES)
             && self.collect_room(commands, (key, shards), tokens)?
         {
@@ -148,6 +153,36 @@ impl Dispatcher<'_> {
         let lag = prepare_writes((key.as_ref(), bytes), shards, tokens, self.now());
         self.room_waits
             .admit(key.map_or(0, |key| key.hash()), lag, self.clock.now().time)
+    }
+
+    /// Where nothing can be evicted, these commands claim all their memory before they begin.
+    #[cold]
+    fn await_claim(
+        &mut self,
+        commands: &[Command<'_>],
+        (key, shards): (&Key<'_>, &ShardMask),
+        tokens: &mut Tokens<'_>,
+    ) -> Attempt {
+        let (budget, now) = (&self.process.budget, self.now());
+        let share = budget.shares().of_key(key.database(), key.bytes());
+        if !budget.may_refuse(ShareSet::EMPTY.with(share)) {
+            return Ok(());
+        }
+        let bytes = budget.bytes_to_store(
+            commands
+                .iter()
+                .flat_map(|(_, args)| *args)
+                .map(|arg| arg.len()),
+        );
+        self.compression.is_due = true;
+        match shards
+            .iter()
+            .filter(|&shard| tokens.shard(shard).prepare_large_write(key, bytes, now))
+            .count()
+        {
+            0 => Ok(()),
+            _ => self.room_waits.admit(key.hash(), Lag::Much, now.time),
+        }
     }
 
     /// Whether a batch of replication waits, which has this length and is so late. If so, `waiting` is woken soon.

@@ -71,6 +71,9 @@ pub(crate) struct Compression {
     /// The engine's count of victims, and until when that counts as rising. These stand still while a lesson is awaited.
     victims_count: u64,
     evicts_until: Time,
+    /// The last large write, and until when room is kept for another.
+    expected: Option<(ShareId, usize)>,
+    expected_until: Time,
 }
 
 impl Compression {
@@ -116,6 +119,8 @@ impl Shard {
             written_bytes: 0,
             watched_until: Time(0),
             has_news: false,
+            expected: None,
+            expected_until: Time(0),
             victims_count: self.cache.victims_count(),
             evicts_until: Time(0),
         }));
@@ -278,7 +283,9 @@ impl Shard {
             (own.written_bytes, own.watched_until) =
                 (self.cache.compressible_bytes_ever(), Time(now.0 + WATCH_MS));
         }
-        let report = Report::of(&self.cache);
+        own.expected.take_if(|_| now > own.expected_until);
+        let mut report = Report::of(&self.cache);
+        report.expected = own.expected;
         let (outlook, lesson) = own.learner.review(index, &report, is_allowed, now);
         if outlook.plan.as_ref().map(Arc::as_ptr) != own.outlook.plan.as_ref().map(Arc::as_ptr) {
             match outlook.plan {

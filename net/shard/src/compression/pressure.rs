@@ -34,6 +34,8 @@ pub(super) struct Report {
     pub(super) values: u64,
     tables: u64,
     pub(super) has_pass: bool,
+    /// What a large write needs in one piece. It counts as used.
+    pub(super) expected: Option<(ShareId, usize)>,
     /// The memory and the traffic of each share.
     pub(super) shares: [(usize, Traffic); SHARES_MAX],
 }
@@ -48,6 +50,7 @@ impl Report {
             values: stats.value_bytes,
             tables: stats.compression_bytes,
             has_pass: cache.owed_effort() == Some(Effort::Fast) || cache.has_strays(),
+            expected: None,
             shares: Default::default(),
         };
         // Also of a share that was just deleted, so that no count falls.
@@ -70,6 +73,7 @@ pub(super) struct Room<'a> {
     own_free: usize,
     evictable: usize,
     saved: u64,
+    expected: Option<(ShareId, usize)>,
 }
 
 impl<'a> Room<'a> {
@@ -79,8 +83,14 @@ impl<'a> Room<'a> {
         reports: &[Report],
         shard: usize,
     ) -> Self {
-        let available = budget.available() - budget.deferred_bytes().cast_signed();
+        let expected = reports
+            .iter()
+            .filter_map(|one| one.expected)
+            .max_by_key(|&(_, bytes)| bytes);
+        let promised = budget.deferred_bytes() + expected.map_or(0, |(_, bytes)| bytes);
+        let available = budget.available() - promised.cast_signed();
         Self {
+            expected,
             budget,
             shares,
             free: reports
@@ -144,9 +154,10 @@ impl<'a> Room<'a> {
     }
 
     fn free_of(&self, share: ShareId) -> usize {
-        self.shares[share]
-            .bytes_max
-            .saturating_sub(self.shares.usage().bytes_of(share))
+        let expected = self.expected.filter(|&(of, _)| of == share);
+        self.shares[share].bytes_max.saturating_sub(
+            self.shares.usage().bytes_of(share) + expected.map_or(0, |(_, bytes)| bytes),
+        )
     }
 
     pub(super) fn tight_bytes(&self, limit: usize) -> usize {

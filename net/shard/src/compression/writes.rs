@@ -3,7 +3,7 @@
 use fulmar_engine::limits::{COMPRESSED_BYTES, PAGE_BYTES};
 use fulmar_engine::{Cache, Effort, Key, Lag, Time};
 
-use super::Pressure;
+use super::{Pressure, WATCH_MS};
 use crate::change::Consumer;
 use crate::{Change, Now, Shard};
 
@@ -57,6 +57,18 @@ impl Shard {
         lag.flatten()
             .unwrap_or(Lag::None)
             .max(self.cache.flash_lag(key, bytes))
+    }
+
+    /// The same for a write that is refused unless all its `bytes` are free at once. True if it should wait.
+    #[cold]
+    pub fn prepare_large_write(&mut self, key: &Key<'_>, bytes: usize, now: Now) -> bool {
+        let Some(own) = &mut self.compression else {
+            return false;
+        };
+        own.expected = Some((self.cache.share_of(key), bytes));
+        (own.expected_until, own.reviewed_at) = (Time(now.time.0 + WATCH_MS), None);
+        self.review_for_write(now.time);
+        self.compress_for_write(Some(key), bytes, now) == Some(Lag::Much)
     }
 
     /// The same for a batch of items from another node or a snapshot. True if it should wait.
