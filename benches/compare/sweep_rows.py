@@ -85,7 +85,7 @@ SIZED = {
 
 # The commands on data that have no row.
 LEFT_OUT = {
-    "no peer has them": "getitem setitem delitem guard mcget mctouch mcset mcdel mcincr mcdump mcflush delmatch receipt",
+    "no peer has them": "getitem setitem delitem guard incrmany hincrmany mcget mctouch mcset mcdel mcincr mcdump mcflush delmatch receipt",
     "they would take the keys away": "flushall flushdb swapdb",
     "an alias, and an error under LRU": "restore-asking object|freq",
 }

@@ -255,7 +255,7 @@ pub(crate) struct Settings {
     /// Reads and writes per second at which a key counts as hot; 0 disables detection [default: 1000]
     #[arg(long, value_name = "N", env = "FULMAR_HOT_KEY_RPS")]
     hot_key_rps: Option<u32>,
-    /// How long other nodes may serve a copy of a hot key, and thus how stale reads may be; at most 1000, 0 disables
+    /// How long a write of a hot key waits for a silent node that has a copy; at most 1000, 0 disables
     /// copies [default: 250]
     #[arg(long, value_name = "MS", env = "FULMAR_HOT_COPY_MS")]
     hot_copy_ms: Option<u16>,

@@ -223,7 +223,7 @@ def rounds_of(context, network, seed, totals, faults):
     network.heal()
     network.count = 0  # the namespaces are used again
     # Copies of hot keys may be stale by design.
-    with Cluster(context, 5, network=network, start=False, log_format="json", hot_copy_ms=0, **PROTECTED, **flags) as cluster:
+    with Cluster(context, 5, network=network, start=False, log_format="json", **PROTECTED, **flags) as cluster:
         # Without --join the first node founds the cluster at once.
         first = cluster.nodes[0]
         cluster.flags["bootstrap_expect"] = first.flags["join"] = None

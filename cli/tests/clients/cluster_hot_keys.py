@@ -1,8 +1,8 @@
-"""One key gets nearly all of a cluster's reads: its copies, their staleness, and each node's CPU use.
+"""One key gets nearly all of a cluster's reads: its copies, their freshness, and each node's CPU use.
 
 Plain clients are spread over the nodes. The key's owner gives the other nodes a 250 ms lease
-(`--hot-copy-ms`) to answer reads of it. No reply may be staler: a read must see every write confirmed at
-least that long before it was sent. The client library reads from the owner until it learns that the key is
+(`--hot-copy-ms`) to answer reads of it. No reply may be stale: a read must see every write that was confirmed
+before it was sent. The client library reads from the owner until it learns that the key is
 hot, and then from any node.
 """
 
@@ -27,9 +27,6 @@ from hot_keys import LOW_RPS, threshold
 from resp import encode
 
 HOT = "hot"
-LEASE_SECONDS = 0.25
-# The nodes' clocks tick in milliseconds.
-CLOCK_SECONDS = 0.003
 COOL_SECONDS = 2.0
 VALUE = b"x" * 100
 BATCH = 50
@@ -106,7 +103,7 @@ def what_a_turn_forwards_is_one_message(context):
         bytes_sent, segments = (now - then for now, then in zip(after, before))
         context.note(f"{count} increments in {segments} segments of {bytes_sent // max(1, segments)} B, "
                      f"{bytes_sent / count:.1f} B for each")
-        require(bytes_sent > 20 * count, "what was sent is not what was counted")
+        require(4 * count < bytes_sent < 10 * count, "what was sent is not what was counted")
         require(segments < count / 25, f"{count} increments in {segments} segments")
 
 
@@ -259,13 +256,13 @@ def measure_the_library(context):
 
 
 class Watched:
-    """Writes the hot key ten times a second, and checks how stale its readers' values are."""
+    """Writes the hot key ten times a second, and checks its readers' values."""
 
     def __init__(self, reader_nodes, writer_node):
         self.number = 0
         # (when WAIT confirmed a write, its number), both rising.
         self.confirmed = []
-        self.flaws, self.reads, self.failures, self.oldest = [], 0, 0, 0.0
+        self.flaws, self.reads, self.failures = [], 0, 0
         self.is_over = False
         self.jobs = [threading.Thread(target=self.go_on, args=(self.read, node))
                      for node in reader_nodes]
@@ -308,7 +305,7 @@ class Watched:
         time.sleep(0.1)
 
     def read(self, link):
-        """Pipelines reads of the key: no value may be staler than the lease allows, or older than the previous one."""
+        """Pipelines reads of the key: no value may be stale, or older than the previous one."""
         sent, last = time.monotonic(), 0
         link.send(encode("GET", HOT) * 20)
         for _ in range(20):
@@ -324,19 +321,17 @@ class Watched:
     def judge(self, sent, number, last):
         """Validates the reply `number` to a read sent at `sent`; `last` is the previous reply."""
         confirmed = list(self.confirmed)
-        place = bisect.bisect_left(confirmed, (sent - LEASE_SECONDS - CLOCK_SECONDS, 0))
+        place = bisect.bisect_left(confirmed, (sent, 0))
         floor = confirmed[place - 1][1] if place else 0
         if number < floor:
             self.flaws.append(f"read {number}, but {floor} was confirmed "
                               f"{sent - confirmed[place - 1][0]:.3f} s before it was asked for")
         if number < last and last <= floor:
             self.flaws.append(f"read {last}, then {number} on one connection")
-        newer = next((when for when, other in confirmed[max(0, place - 3):] if other > number), sent)
-        self.oldest = max(self.oldest, sent - newer)
 
 
 @check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)
-def no_value_is_older_than_its_lease(context):
+def no_value_is_stale(context):
     """Ten writes a second of the hot key; its owner is killed, paused and cut off meanwhile."""
     network, seconds = Network(), 10 if context.long else 3
     with Cluster(context, 5, network=network, hot_key_rps=threshold(context)) as cluster:
@@ -366,13 +361,12 @@ def no_value_is_older_than_its_lease(context):
             cluster.wait_ready(60)
             require(not watched.flaws, "\n".join(watched.flaws[:10]))
             context.note(f"owner {what}: {watched.reads} reads, {copy_reads(others) - before} by copies, "
-                         f"{len(watched.confirmed)} writes confirmed, {watched.failures} errors; oldest "
-                         f"value outdated for {1000 * watched.oldest:.0f} ms")
+                         f"{len(watched.confirmed)} writes confirmed, {watched.failures} errors")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)
 def what_is_not_copied(context):
-    """Keys that expire within a lease, or are written often, are not copied; HTTP reads use copies too."""
+    """Keys that are written often are not copied; HTTP reads use copies too."""
     with Cluster(context, 3, hot_key_rps=threshold(context)) as cluster:
         owner = cluster.slots()[slot_of(HOT)]
         other = next(node for node in cluster.nodes if node is not owner)
@@ -395,8 +389,6 @@ def what_is_not_copied(context):
         require(by_copies(2.5, encode("MSET", *[HOT, VALUE] * 10)) == 0,
                 "written half as often as read, and copied")
         time.sleep(COOL_SECONDS + 1.5)
-        require(by_copies(2.5, encode("SET", HOT, VALUE, "PX", 200)) == 0,
-                "copied, though it ends sooner")
         owner.call("SET", HOT, VALUE, "PX", 600_000)
         wait_until(lambda: by_copies(1) > 0, context.patience(2.5), "it is copied")
         time.sleep(0.2)

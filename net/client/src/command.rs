@@ -262,7 +262,7 @@ impl Request {
         self.kind != Kind::Read && self.key.is_some() && !publishes
     }
 
-    /// Whether it is a GET, the only command that is answered from copies of hot keys.
+    /// Whether it is a GET, the only command that all releases answer from copies of hot keys.
     pub(crate) fn is_get(&self) -> bool {
         self.frame.starts_with(b"*2\r\n$3\r\nGET\r\n")
     }

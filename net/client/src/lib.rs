@@ -51,7 +51,7 @@
 //! - A retried write can be overtaken. If a node is paused, and continues without having been replaced, it
 //!   may execute an old copy of a `set` after a newer `set` of the same key. Values that must not be reverted
 //!   need a version of their own.
-//! - Reads of hot keys may be up to a second old (by default at most a quarter of a second), but they always
+//! - With servers up to 0.3, reads of hot keys may be up to a second old (by default at most a quarter of a second), but they always
 //!   include the writes of this client: [`Options::hot_keys_interval`].
 //! - TLS needs the feature `tls`. Without it passwords are sent unencrypted, so use a network that you trust.
 //! - There are no transactions and no subscriptions, since connections are shared. [`Command`] executes

@@ -244,7 +244,7 @@ impl Options {
     /// great many clients choose a longer interval, since each of them asks each node, and an answer takes a
     /// node about 20 us.
     ///
-    /// Other clients' writes to hot keys may become visible with this delay, and a read may return an older
+    /// With servers up to 0.3, other clients' writes to hot keys may become visible with this delay, and a read may return an older
     /// value than an earlier read. Writes of this client and its clones are visible at once.
     #[must_use]
     pub fn hot_keys_interval(mut self, interval: Option<Duration>) -> Self {

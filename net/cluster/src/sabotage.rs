@@ -53,6 +53,10 @@ pub enum Bug {
     RefusesDrainWhenFull,
     /// A copied item counts as just used.
     ForgetsAges,
+    /// A write does not wait for the nodes that have copies of its key.
+    IgnoresLeaseHolders,
+    /// A copy answers before its client's earlier commands are executed.
+    CopyOvertakes,
     /// Approximate trimming keeps a hundred entries of any size.
     TrimsByCountOnly,
     /// A snapshot begins a large value with a long key again whenever its TTL changes.

@@ -25,6 +25,7 @@ mod transaction;
 
 pub use arguments::{integer, is};
 pub use call::{Call, execute};
+pub use data::combined::{CombinedReply, Deltas, Increment, Turn};
 pub use data::matching::STEP_KEYS;
 pub use data::{
     Combination, ScanOptions, decode_library_record, dump_libraries, listed_pattern, rdb,

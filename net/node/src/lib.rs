@@ -16,6 +16,7 @@
 //! report            | INFO, metrics, overviews
 //! process  forward  | what the cores share; commands for other nodes
 //! push  cuts        | pub/sub, tracking, MONITOR; replication of all shards at one moment
+//! hot               | copies of hot keys
 //! client            | a client's state, its entry in CLIENT LIST, its mailbox
 //! cluster           | the topology as all threads see it
 //! script  snapshots | known scripts and their interpreters; the state of saving and loading
@@ -44,6 +45,7 @@ mod dispatch;
 mod flash;
 mod forward;
 pub mod host;
+mod hot;
 mod link;
 mod locks;
 mod node;

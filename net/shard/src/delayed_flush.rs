@@ -41,9 +41,13 @@ impl DelayedFlush {
         };
     }
 
+    pub(crate) fn is_due(self, now: Now) -> bool {
+        self.at.is_some_and(|at| at <= now.time)
+    }
+
     /// True once, when its time has come.
     pub(crate) fn take_due(&mut self, now: Now) -> bool {
-        self.at.take_if(|at| *at <= now.time).is_some()
+        self.is_due(now) && self.at.take().is_some()
     }
 
     /// For another node, whose clocks differ: when it was asked for, and perhaps the milliseconds that are left.

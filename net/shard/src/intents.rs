@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Weak};
 
-use fulmar_engine::{Cache, Item, Key, Time};
+use fulmar_engine::{Cache, Key, Time};
 use hashbrown::HashTable;
 
 use crate::change::{Change, Consumer};
@@ -185,21 +185,17 @@ impl Shard {
         let may_be_near = has_fields
             || self.has_locks()
             || self.cache.next_deadline().is_some_and(|next| next < near);
-        let of_fields = |item: &Item<'_>| {
-            let unix_ms = item
-                .collection()
-                .filter(|_| has_fields)?
-                .earliest()
-                .unix_ms()?;
-            Some(Time(
-                now.time.0.saturating_add_signed(unix_ms - now.unix_ms),
-            ))
-        };
         // What has just expired by this core's clock may not have by another's.
         keys.iter()
             .filter(|_| may_be_near)
             .filter_map(|key| self.cache.peek(key, Time(0)))
-            .flat_map(|item| item.deadline().into_iter().chain(of_fields(&item)))
+            .filter_map(|item| {
+                if has_fields {
+                    now.first_deadline_of(&item)
+                } else {
+                    item.deadline()
+                }
+            })
             .fold(near, Time::min)
     }
 }

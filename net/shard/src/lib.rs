@@ -60,7 +60,10 @@ pub use fulmar_engine::{
     Attributes, Collection, CollectionType, Database, Direction, Element, Expiry, FieldDeadline,
     Freshness, Item, ItemValue as StringValue, Key, Progress, Put, Text, Time, Version,
 };
-pub use hot_keys::{HotKey, gap as hot_key_sample_gap};
+pub use hot_keys::{
+    COPIED_BYTES_MAX, CopyReads, HotKey, LeaseRules, ReadLease, Revocation, Revocations, Written,
+    gap as hot_key_sample_gap,
+};
 pub use intents::IntentOwner;
 pub use key_events::{KeyEvent, KeyEventClasses};
 pub use keyspace::{

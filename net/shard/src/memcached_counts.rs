@@ -46,8 +46,8 @@ pub struct MemcachedCounts([u64; NAMES.len()]);
 
 impl MemcachedCounts {
     #[inline]
-    pub(crate) fn add(&mut self, counter: MemcachedCounter) {
-        self.0[counter as usize] += 1;
+    pub(crate) fn add(&mut self, counter: MemcachedCounter, count: u64) {
+        self.0[counter as usize] += count;
     }
 
     pub(crate) fn add_all(&mut self, other: &Self) {

@@ -1,6 +1,6 @@
 //! The time at which a command executes, and conversions of deadlines.
 
-use fulmar_engine::{FieldDeadline, Time};
+use fulmar_engine::{FieldDeadline, Item, Time};
 use fulmar_protocol::command::Deadline;
 
 /// The time at which a command executes, on both clocks.
@@ -16,6 +16,14 @@ pub struct Now {
 }
 
 impl Now {
+    /// When an item or one of its fields expires.
+    pub(crate) fn first_deadline_of(self, item: &Item<'_>) -> Option<Time> {
+        let of_fields = item.collection().and_then(|all| all.earliest().unix_ms());
+        let of_fields = of_fields
+            .map(|unix_ms| Time(self.time.0.saturating_add_signed(unix_ms - self.unix_ms)));
+        item.deadline().into_iter().chain(of_fields).min()
+    }
+
     /// The monotonic time in the type of the cluster's crate.
     #[must_use]
     pub const fn cluster_time(self) -> fulmar_cluster::Time {

@@ -9,7 +9,7 @@ use fulmar_engine::{Cache, Chain, Config, ConfigError, Database, Key, Time};
 use crate::change::{Consumer, Consumers};
 use crate::compression::Compression;
 use crate::delayed_flush::DelayedFlush;
-use crate::hot_keys::{HotKeys, Use};
+use crate::hot_keys::{HotKeys, Leases, Use, Written};
 use crate::keyspace::memo::Memo;
 use crate::memory::Charge;
 use crate::receipts::RECEIPTS_BYTES_MAX;
@@ -36,6 +36,7 @@ pub struct Shard {
     /// That of the commands that need only this shard.
     pub pace: Pace,
     pub(crate) hot_keys: HotKeys,
+    pub(crate) leases: Leases,
     pub(crate) survey: Survey,
     pub(crate) compression: Option<Box<Compression>>,
     pub(crate) copy_targets: Vec<CopyTarget>,
@@ -112,6 +113,7 @@ impl Shard {
             undo_log: UndoLog::default(),
             consumers: Consumers::new(),
             hot_keys: HotKeys::new(0, seed),
+            leases: Leases::new(),
             survey: Survey::default(),
             compression: None,
             pace: Pace::AtOnce,
@@ -338,24 +340,12 @@ impl Shard {
         self.hot_keys = HotKeys::new(per_second, seed);
     }
 
-    /// For how many milliseconds another node may reuse the value of a key that it reads: `ms` if the key is
-    /// hot, is mostly read, and lives longer. `copy_reads` is the number of reads that it has answered so
-    /// since its last request.
-    pub fn keep_ms(&mut self, key: &Key<'_>, copy_reads: u32, ms: u16, now: Now) -> Option<u16> {
-        if ms == 0 || !self.hot_keys.is_worth_copies(key, copy_reads) {
-            return None;
-        }
-        let item = self.cache.peek(key, now.time)?;
-        item.string()?;
-        let end = now.time.0 + u64::from(ms);
-        let outlives = item.deadline().is_none_or(|deadline| deadline.0 > end);
-        outlives.then_some(ms)
-    }
-
     /// Measures the hot keys and flushes if the time has come, and drops abandoned work. To be called at every tick.
     pub fn tick(&mut self, now: Now) {
         let may_write = self.can_write_all() && self.reservations.is_empty() && !self.has_locks();
-        if may_write && self.delayed_flush.take_due(now) {
+        if may_write && self.delayed_flush.is_due(now) && self.revoke_leases(Written::All, now.time)
+        {
+            self.delayed_flush.take_due(now);
             self.begin_command(now);
             self.flush(Some(Database::FIRST), now);
             self.emit(|| Change::AllShards, now);

@@ -72,7 +72,7 @@ def next_command(generator):
 def random_pipelines(context):
     """One connection to each node, in and out of MULTI and scripts."""
     generator, total = random_commands.Generator(context.seed), 0
-    with (context.serve_referee() as referee, Cluster(context, 3, hot_copy_ms=0) as cluster,
+    with (context.serve_referee() as referee, Cluster(context, 3) as cluster,
           contextlib.ExitStack() as stack):
         pairs = [[stack.enter_context(Connection(port)) for port in (referee.port, node.port)] for node in cluster.nodes]
         for link in pairs[2]:

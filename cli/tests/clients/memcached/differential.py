@@ -200,5 +200,5 @@ def one_server(context):
 @check(timeout=120, **ONCE)
 def any_of_three_nodes(context):
     """Without copies of hot keys, which may be stale."""
-    with three_nodes(context, hot_copy_ms=0) as cluster:
+    with three_nodes(context) as cluster:
         compare(context, [node.memcached_port for node in cluster.nodes], 100_000 if context.long else 10_000)

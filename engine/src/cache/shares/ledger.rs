@@ -82,6 +82,18 @@ impl Cache {
         self.ledgers[share.index()].counts.hits += 1;
     }
 
+    /// Counts hits and misses of a key that were answered without this cache.
+    pub fn count_lookups(&mut self, key: &Key<'_>, [hits, misses]: [u64; 2]) {
+        self.stats.hits += hits;
+        self.stats.misses += misses;
+        if self.is_divided() {
+            let counts =
+                &mut self.ledgers[self.shares.of_key(key.database(), key.bytes()).index()].counts;
+            counts.hits += hits;
+            counts.misses += misses;
+        }
+    }
+
     #[inline(never)]
     pub(in crate::cache) fn count_miss(&mut self, key: &Key<'_>) {
         let ledger = &mut self.ledgers[self.shares.of_key(key.database(), key.bytes()).index()];

@@ -28,6 +28,8 @@ impl FormatLevel {
     pub const RECENCY: Self = Self::MERGES;
     /// Nodes say that they are saving or loading.
     pub const ABSENCES: Self = Self::MERGES;
+    /// Copies of hot keys have leases, and the increments of hot counters are combined.
+    pub const LEASES: Self = Self::MERGES;
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::MERGES;
 

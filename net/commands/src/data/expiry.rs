@@ -88,7 +88,7 @@ fn ttl(call: &mut Call<'_>, unit: Unit, clock: Clock) -> Replied {
         Clock::FromNow => 0,
         Clock::Unix => call.keys.now().unix_ms,
     };
-    let entry = call.keys.entry(call.args[1]);
+    let mut entry = call.keys.entry(call.args[1]);
     let reply = match (entry.look_up().then(|| entry.ms_left()).flatten(), unit) {
         (None, _) => NO_KEY,
         (Some(None), _) => NO_DEADLINE,

@@ -92,7 +92,7 @@ fn count(call: &mut Call<'_>, act: impl Fn(&mut Entry<'_, '_>) -> bool) -> Repli
 }
 
 fn type_of(call: &mut Call<'_>) -> Replied {
-    let entry = call.keys.entry(call.args[1]);
+    let mut entry = call.keys.entry(call.args[1]);
     entry.look_up();
     (call.reply).status(entry.peek().map_or("none", |value| value.type_name()));
     Ok(())

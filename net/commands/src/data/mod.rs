@@ -4,6 +4,7 @@
 pub(crate) mod bitmaps;
 pub(crate) mod bounded;
 pub(crate) mod collections;
+pub(crate) mod combined;
 pub(crate) mod databases;
 pub(crate) mod dump;
 pub(crate) mod expiry;

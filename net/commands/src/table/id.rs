@@ -28,6 +28,8 @@ impl CommandId {
     pub const CLUSTER_RESERVE: Self = Self::named("cluster|reserve");
     pub const CONFIG_SET: Self = Self::named("config|set");
     pub const DEBUG: Self = Self::named("debug");
+    pub const DECR: Self = Self::named("decr");
+    pub const DECRBY: Self = Self::named("decrby");
     pub const DEL: Self = Self::named("del");
     pub const SCAN: Self = Self::named("scan");
     pub const SAVE: Self = Self::named("save");
@@ -37,12 +39,18 @@ impl CommandId {
     pub const GET: Self = Self::named("get");
     pub const GETITEM: Self = Self::named("getitem");
     pub const HELLO: Self = Self::named("hello");
+    pub const HINCRBY: Self = Self::named("hincrby");
+    pub const HINCRMANY: Self = Self::named("hincrmany");
+    pub const INCR: Self = Self::named("incr");
+    pub const INCRBY: Self = Self::named("incrby");
+    pub const INCRMANY: Self = Self::named("incrmany");
     pub const KEYS: Self = Self::named("keys");
     pub const MCDEL: Self = Self::named("mcdel");
     pub const MCGET: Self = Self::named("mcget");
     pub const MCINCR: Self = Self::named("mcincr");
     pub const MCSET: Self = Self::named("mcset");
     pub const MCTOUCH: Self = Self::named("mctouch");
+    pub const MGET: Self = Self::named("mget");
     pub const MONITOR: Self = Self::named("monitor");
     pub const MOVE: Self = Self::named("move");
     pub const MULTI: Self = Self::named("multi");

@@ -38,6 +38,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     data::items::COMMANDS,
     data::guard::COMMANDS,
     data::receipts::COMMANDS,
+    data::combined::COMMANDS,
     data::memcached::COMMANDS,
     data::lcs::COMMANDS,
     data::bitmaps::COMMANDS,

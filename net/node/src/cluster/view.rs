@@ -232,23 +232,24 @@ fn breaks(topology: &Topology, before: Option<&View>) -> Box<[Epoch]> {
     let Some(before) = before else {
         return vec![Epoch(0); usize::from(RANGES_COUNT)].into();
     };
-    let old = before.topology();
-    let is_next = topology.epoch() == old.epoch().next()
-        && topology.branch().is_none()
-        && old.branch().is_none();
-    let lives_on = |node| {
-        let start = |topology: &Topology| topology.member(node).map(|member| member.incarnation);
-        start(topology) == start(old)
-    };
-    let last = |range| {
-        let (was, is) = (old.copies(range), topology.copies(range));
-        if was.term == is.term || (is_next && lives_on(was.primary)) {
-            before.last_break(range)
-        } else {
-            topology.epoch()
-        }
+    let last = |range| match is_break(range, before.topology(), topology) {
+        true => topology.epoch(),
+        false => before.last_break(range),
     };
     Range::all().map(last).collect()
+}
+
+/// Whether a range may have got its primary without a hand-over.
+pub(crate) fn is_break(range: Range, old: &Topology, new: &Topology) -> bool {
+    let was = old.copies(range);
+    let is_next =
+        new.epoch() == old.epoch().next() && new.branch().is_none() && old.branch().is_none();
+    let start = |topology: &Topology| {
+        topology
+            .member(was.primary)
+            .map(|member| member.incarnation)
+    };
+    was.term != new.copies(range).term && !(is_next && start(new) == start(old))
 }
 
 /// The current view, and how cores notice a new one.

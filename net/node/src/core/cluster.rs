@@ -53,6 +53,9 @@ impl<B: Backend> Core<'_, B> {
             let due = std::mem::take(&mut *lock(&shared.news_due));
             offer_news(&Vec::from_iter(due), &mut self.dispatcher);
         }
+        if !self.process.hot_board.revocations.is_empty() {
+            self.dispatcher.send_revocations();
+        }
         self.drive_links();
     }
 
@@ -86,6 +89,10 @@ impl<B: Backend> Core<'_, B> {
 
     /// Connects links, and gives them the frames of this turn.
     pub(super) fn drive_links(&mut self) {
+        self.dispatcher
+            .nodes_mut()
+            .into_iter()
+            .for_each(|nodes| nodes.send_groups());
         self.connect_links();
         self.flush_links();
         self.end_relays();

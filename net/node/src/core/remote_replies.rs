@@ -57,6 +57,10 @@ impl<B: Backend> Core<'_, B> {
                 target,
                 form,
             } = destination;
+            if let (ConnectionId::HOT_KEYS, Target::Part(part)) = (id, target) {
+                self.dispatcher.handle_lease_reply(part, reply);
+                continue;
+            }
             let (Some(connection), dispatcher) =
                 (self.connections.get_mut(id), &mut self.dispatcher)
             else {

@@ -7,11 +7,12 @@
 use std::collections::VecDeque;
 
 use fulmar_cluster::{Range, ShardIndex};
+use fulmar_commands::execute;
 use fulmar_engine::Key;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{Encoder as NodeEncoder, ForwardStatus, Status};
-use fulmar_shard::{PREFETCH_KEYS_MAX, Shard};
+use fulmar_shard::{Outcome, PREFETCH_KEYS_MAX, Shard, Single};
 
 use super::halt::{Event, Halt};
 use super::waits::Wake;
@@ -287,7 +288,12 @@ impl<'n> Dispatcher<'n> {
         self.process.budget.settle(&mut ());
         self.memory.is_full = self.process.budget.is_full();
         let home = ShardIndex(u16::try_from(batch.home).expect("at most 1,024 shards"));
-        let next = batch.remaining().iter().take(PREFETCH_KEYS_MAX);
+        let count_max = batch.count_before_run().min(PREFETCH_KEYS_MAX);
+        if count_max == 0 {
+            self.execute_run(batch, home, tokens);
+            return true;
+        }
+        let next = batch.remaining().iter().take(count_max);
         if next.len() > 1 {
             let mut keys = [Key::new(b"", 0, 0); PREFETCH_KEYS_MAX];
             let count = next.len();
@@ -297,7 +303,7 @@ impl<'n> Dispatcher<'n> {
             tokens.shard(home).cache().prefetch(keys[..count].iter());
         }
         let mut large_writes = Vec::new();
-        let goes_on = batch.execute(PREFETCH_KEYS_MAX, |request, args, replies| {
+        let goes_on = batch.execute(count_max, |request, args, replies| {
             if self.is_slice_over() {
                 return Attempt::Paused;
             }
@@ -313,6 +319,32 @@ impl<'n> Dispatcher<'n> {
         batch.large_writes.append(&mut large_writes);
         batch.is_slow |= self.detect_slow_client() || self.is_slice_over();
         goes_on
+    }
+
+    /// Executes the next increments of a batch as one command, if nothing is in their way.
+    #[inline(never)]
+    fn execute_run(&mut self, batch: &mut Batch, home: ShardIndex, tokens: &mut Tokens<'n>) {
+        let done = batch.execute_run(|first, (spec, args)| {
+            (!self.memory.is_full).then_some(())?;
+            let (key, mut reply) = (&first.key(args[1]), Replies::default());
+            let (_, shard) = self
+                .prepare_on_one((spec, args), || first.access, (home, key), tokens)
+                .ok()?;
+            let shards = &mut Single::new(shard, Some(key), &self.placement);
+            let outcome = execute(
+                spec,
+                &Argv { args, staged: &[] },
+                &mut [],
+                shards,
+                self.now(),
+                &mut reply.sink(first.form.version()),
+            );
+            (outcome == Outcome::Done).then_some(reply.bytes)
+        });
+        let done = done.unwrap_or_default();
+        done.iter()
+            .for_each(|request| self.count(request.id, Outcome::Done));
+        self.counters().combined_in_batches.add(done.len() as u64);
     }
 
     /// Whether a batch waits for replication. Its writes have passed the gate, but that may be long ago.
@@ -377,7 +409,7 @@ impl<'n> Dispatcher<'n> {
                 return Attempt::WaitsForKey;
             }
             Halt::Wait(Event::Lock) => return Attempt::WaitsForLock,
-            Halt::Wait(Event::Disk) => return Attempt::WaitsForDisk,
+            Halt::Wait(Event::Disk | Event::Holders) => return Attempt::WaitsForDisk,
             Halt::Refuse(error @ CommandError::OutOfMemory) => {
                 self.refuse(Some(spec.id), &error, form, replies);
                 return Attempt::Done;

@@ -22,9 +22,11 @@ pub(crate) mod fiber;
 pub(crate) mod flash;
 pub(crate) mod halt;
 pub(crate) mod held_shards;
+mod leases;
 mod locks;
 pub(crate) mod long_commands;
 mod memory;
+mod own_copies;
 mod parts;
 pub(crate) mod prepare;
 mod publisher;
@@ -55,8 +57,8 @@ use fulmar_engine::{Database, Key, ShareSet};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_shard::{
-    Access, Bug, Now, Outcome, Placement, ScanPart, Shard, ShardSet, Single, StagedChain, Waiter,
-    Writes,
+    Access, Bug, LEASED_BYTES_MIN, Now, Outcome, Placement, ScanPart, ShardSet, Single,
+    StagedChain, Waiter, Writes,
 };
 
 use self::batches::Outboxes;
@@ -69,7 +71,7 @@ use self::prepare::Ready;
 use self::publisher::Publisher;
 pub(crate) use self::replicas::HeldReply;
 use self::shard_work::ShardWorker;
-use self::stats::SLOW_REPLY_BYTES;
+use self::stats::note_long_reply;
 use self::upkeep::shard_bytes;
 pub(crate) use self::wakeups::Wakeups;
 use crate::client::state::ClientState;
@@ -80,6 +82,7 @@ use crate::flash::DiskQueue;
 use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::clock::TurnClock;
 use crate::host::{ConnectionId, Host};
+use crate::hot::copies::Copies;
 use crate::process::Process;
 use crate::process::core_handle::CoreHandle;
 use crate::script::CoreScripts;
@@ -88,7 +91,7 @@ use crate::shards::latches::{Signal, Taker};
 use crate::shards::message::Request;
 use crate::shards::token::Tokens;
 use crate::stats::counters::Counters;
-use crate::wire::form::{Keep, ReplyForm, with_sink};
+use crate::wire::form::{ReplyForm, with_sink};
 use crate::wire::output::Output;
 use crate::wire::replies::Replies;
 
@@ -184,8 +187,9 @@ pub(crate) struct Dispatcher<'n> {
     nodes: Option<Box<RemoteNodes<'n>>>,
     /// There is one if the node has flash.
     pub(crate) disk: Option<Box<DiskQueue<'n>>>,
-    /// These settings, as this core has last applied them.
-    hot_copy_ms: u16,
+    pub(crate) hot_copies: Copies,
+    leases: leases::LeaseTraffic,
+    /// This setting, as this core has last applied it.
     hot_key_rps: u32,
     pub(crate) compression: compression::CompressionPacer,
     room_waits: room::RoomWaits,
@@ -236,7 +240,7 @@ impl<'n> Dispatcher<'n> {
             long_commands: LongCommands::default(),
             nodes: process.cluster.as_ref().map(|shared| {
                 let value_bytes_max = config.value_bytes_max;
-                let mut nodes = RemoteNodes::new(
+                let nodes = RemoteNodes::new(
                     shared,
                     &process.budget,
                     own,
@@ -244,7 +248,6 @@ impl<'n> Dispatcher<'n> {
                     (value_bytes_max, shard_bytes(process)),
                     process.host.random(),
                 );
-                nodes.keep_hot_copies(config.hot_copy_ms, shard_bytes(process), process.hasher);
                 Box::new(nodes)
             }),
             compression: compression::CompressionPacer::new(),
@@ -254,7 +257,8 @@ impl<'n> Dispatcher<'n> {
                 .flash
                 .as_ref()
                 .map(|file| Box::new(DiskQueue::new(file, &process.budget, &*process.host))),
-            hot_copy_ms: config.hot_copy_ms,
+            hot_copies: Copies::new(process.hasher, &process.budget),
+            leases: leases::LeaseTraffic::default(),
             hot_key_rps: config.hot_key_rps,
             is_only_one: false,
             handshakes_left: 0,
@@ -470,27 +474,8 @@ impl<'n> Dispatcher<'n> {
         if let Some(id) = call.write_id().filter(|_| call.spec.is_write()) {
             return self.execute_with_receipt(ready, &{ call }, id, (shard, key), out);
         }
-        let decided;
-        let form = match *call.form {
-            ReplyForm::Node {
-                request,
-                version,
-                keep: Keep::Asked { copy_reads },
-                room,
-            } => {
-                let keep = self.decide_keep(key, copy_reads, shard);
-                decided = ReplyForm::Node {
-                    request,
-                    version,
-                    keep,
-                    room,
-                };
-                &decided
-            }
-            _ => call.form,
-        };
         let shards = &mut Single::new(shard, Some(key), &self.placement);
-        Ok(self.execute(ready, Call { form, ..call }, &mut [], shards, out)?)
+        Ok(self.execute(ready, call, &mut [], shards, out)?)
     }
 
     /// Executes a command on its shards, and counts it unless it is unfinished.
@@ -530,13 +515,14 @@ impl<'n> Dispatcher<'n> {
         }
         if timing.is_some()
             || outcome != Outcome::Done
-            || out.bytes.len() - start > SLOW_REPLY_BYTES
+            || out.bytes.len() - start > LEASED_BYTES_MIN
         {
             if outcome == Outcome::TakesLong {
                 out.bytes.truncate(start);
                 return Err(Event::Fiber);
             }
             self.record(&{ call }, timing, outcome, &out.bytes[start..]);
+            note_long_reply(&{ call }, out.bytes.len() - start, shards);
         }
         self.count(call.spec.id, outcome);
         Ok(())
@@ -601,17 +587,6 @@ impl<'n> Dispatcher<'n> {
         if let Some(id) = id {
             self.commands().record_rejected(id);
         }
-    }
-
-    /// Whether another node, which has asked for it, may reuse the value of a key.
-    fn decide_keep(&self, key: &Key<'_>, copy_reads: u32, shard: &mut Shard) -> Keep {
-        let ms = shard.keep_ms(
-            key,
-            copy_reads,
-            self.process.tuning.hot_copy_ms(),
-            self.now(),
-        );
-        ms.map_or(Keep::No, |ms| Keep::For { ms })
     }
 
     /// A shard has writes to replicate: its core is informed at the end of the turn.

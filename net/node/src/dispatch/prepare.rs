@@ -6,6 +6,7 @@
 //! | no split command means to write its keys | nothing: that is aborted, or finished here |
 //! | no long command has locked them | the lock |
 //! | no blocked client has yet to come for an element | that client |
+//! | no other node has a copy of a key that it writes | that node, for at most one lease |
 //! | the room for a write costs no item that could stay | the disk or compression, for a bounded time |
 //! | its strings are in memory | the disk |
 //! | its write id is unused | nothing: it is refused |
@@ -77,7 +78,9 @@ impl<'n> Dispatcher<'n> {
         let checks_writes = shards
             .iter()
             .any(|shard| tokens.shard(shard).checks_writes());
-        if self.nodes.is_some() || may_delay || checks_writes || write_id.is_some() {
+        let has_leases = (command.0.is_write() || queue.is_some())
+            && shards.iter().any(|shard| tokens.shard(shard).has_leases());
+        if self.nodes.is_some() || has_leases || may_delay || checks_writes || write_id.is_some() {
             let queued = Vec::from_iter(queue.into_iter().flat_map(Transaction::commands));
             let queued = Vec::from_iter(queued.iter().map(|(spec, args)| (*spec, &args[..])));
             let commands = if queue.is_some() {
@@ -103,6 +106,9 @@ impl<'n> Dispatcher<'n> {
                     self.await_keys(one, (database, shards), passes_waiters, tokens)
                 })?;
             }
+            if has_leases {
+                self.await_holders(commands, tokens)?;
+            }
             if checks_writes {
                 self.await_room(commands, (database, shards), tokens)?;
             }
@@ -119,7 +125,7 @@ impl<'n> Dispatcher<'n> {
         Ok((Ready(()), receipt))
     }
 
-    /// The same for a command on one shard, which mostly tests only two flags. `key` is its first. Its write id is checked
+    /// The same for a command on one shard, which mostly tests only three flags. `key` is its first. Its write id is checked
     /// when it is [executed](Self::execute_with_receipt).
     #[inline(always)]
     pub(super) fn prepare_on_one<'t>(
@@ -138,7 +144,9 @@ impl<'n> Dispatcher<'n> {
                 tokens,
             )?;
         }
-        let shard = match tokens.shard(index).has_consumers() {
+        let shard = tokens.shard(index);
+        let has_checks = shard.has_consumers() || may_write_leased(shard, spec, key);
+        let shard = match has_checks {
             true => self.await_consumers((spec, args), (index, key), tokens)?,
             false => tokens.shard(index),
         };
@@ -158,6 +166,9 @@ impl<'n> Dispatcher<'n> {
             (true, false) => {
                 self.await_keys((spec, args), (key.database(), &index.into()), false, tokens)?;
             }
+        }
+        if may_write_leased(tokens.shard(index), spec, key) {
+            self.await_holders(&[(spec, args)], tokens)?;
         }
         if tokens.shard(index).checks_writes() && stores(&(spec, args)) {
             self.await_room_in((spec, args), (index, key), tokens)?;
@@ -327,4 +338,10 @@ impl<'n> Dispatcher<'n> {
             false => Err(Event::Cluster.into()),
         }
     }
+}
+
+/// For a command on one shard, whose first key this is.
+#[inline(always)]
+fn may_write_leased(shard: &Shard, spec: &CommandSpec, key: &Key<'_>) -> bool {
+    shard.has_leases() && (!spec.has_one_key || shard.may_have_lease(key)) && spec.is_write()
 }

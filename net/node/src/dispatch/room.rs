@@ -29,10 +29,10 @@ const IN_PLACE: [CommandId; 7] = [
     CommandId::named("set"),
     CommandId::named("setex"),
     CommandId::named("psetex"),
-    CommandId::named("incr"),
-    CommandId::named("decr"),
-    CommandId::named("incrby"),
-    CommandId::named("decrby"),
+    CommandId::INCR,
+    CommandId::DECR,
+    CommandId::INCRBY,
+    CommandId::DECRBY,
 ];
 
 /// The writes that wait on one core. They are known by the hashes of their first keys, which is the same for clients, batches and links.

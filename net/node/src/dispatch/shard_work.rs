@@ -8,11 +8,12 @@ use std::sync::atomic::Ordering;
 
 use fulmar_cluster::decision::Ballot;
 use fulmar_cluster::message::HandOver;
-use fulmar_cluster::{NodeId, Range, Term, Time};
-use fulmar_shard::{Now, Shard, ShardIndex};
+use fulmar_cluster::{NodeId, Range, Term, Time, Topology};
+use fulmar_shard::{Now, Shard, ShardIndex, Written};
 
 use crate::cluster::board::Work;
 use crate::cluster::shared::Shared;
+use crate::cluster::view::is_break;
 use crate::locks::lock;
 use crate::process::Process;
 use crate::shards::token::Tokens;
@@ -128,11 +129,17 @@ impl ShardWorker {
         let outcome = work.map(|work| {
             self.follow(&work, shared.own, is_at_home);
             process.incoming_cuts.apply_queue(shard, now);
+            if let Work::Install(topology) = &*work {
+                inherit_leases(shard, topology, (process, shared), now);
+            }
             let outcome = work.run_on(shard, now);
             self.report_merges(shard, process);
             outcome
         });
-        let (ready, complete) = (self.take_ready(shard), self.complete_learners(shard, now));
+        let (ready, complete) = (
+            self.take_ready(shard, now),
+            self.complete_learners(shard, now),
+        );
         if outcome.is_none() && ready.is_none() && complete.is_empty() {
             return false;
         }
@@ -167,9 +174,12 @@ impl ShardWorker {
         }
     }
 
-    fn take_ready(&mut self, shard: &mut Shard) -> Option<(Ballot, Vec<Range>)> {
+    fn take_ready(&mut self, shard: &mut Shard, now: Now) -> Option<(Ballot, Vec<Range>)> {
         let (ballot, hand_overs) = self.paused.as_mut()?;
-        let ready = hand_overs.extract_if(.., |one| shard.try_hand_over(one.range, one.to));
+        let ready = hand_overs.extract_if(.., |one| {
+            shard.revoke_leases(Written::Range(one.range.index()), now.time)
+                && shard.try_hand_over(one.range, one.to)
+        });
         let ranges: Vec<Range> = ready.map(|one| one.range).collect();
         (!ranges.is_empty()).then_some((*ballot, ranges))
     }
@@ -184,4 +194,35 @@ impl ShardWorker {
         });
         complete.map(|&(range, _)| range).collect()
     }
+}
+
+/// A primary that hands a range over has revoked its leases. Those of one that has died must run out.
+fn inherit_leases(
+    shard: &mut Shard,
+    next: &Topology,
+    (process, shared): (&Process, &Shared),
+    now: Now,
+) {
+    let Some(before) = shared.views.current() else {
+        return;
+    };
+    let (before, index) = (before.topology(), shard.index());
+    // This node has heard no offers from before its start.
+    let unheard_until =
+        fulmar_shard::Time(process.started.time.0 + u64::from(process.tuning.hot_copy_ms()));
+    let taken = next.ranges().filter(|&(range, copies)| {
+        copies.primary == shared.own
+            && process.homes.home(range) == index
+            && is_break(range, before, next)
+    });
+    let leased = taken.map(|(range, _)| {
+        (
+            range,
+            process
+                .hot_board
+                .leased_until(range, now.time)
+                .unwrap_or(unheard_until),
+        )
+    });
+    shard.inherit_leases(leased.filter(|&(_, until)| now.time < until));
 }

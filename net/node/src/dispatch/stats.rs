@@ -1,7 +1,7 @@
 //! Counts a core's commands and errors, and records how long commands take.
 
-use fulmar_commands::table::{CommandId, Flags};
-use fulmar_shard::Outcome;
+use fulmar_commands::table::{CommandId, Flags, Group};
+use fulmar_shard::{LEASED_BYTES_MIN, Outcome, ShardSet};
 
 use super::{Call, Dispatcher};
 use crate::client::state::ClientState;
@@ -10,7 +10,7 @@ use crate::users::secrets::hide_secrets;
 use crate::wire::form::ReplyForm;
 
 /// A command that copies more into its reply may have been slow, although it is of a fast kind.
-pub(super) const SLOW_REPLY_BYTES: usize = 256 << 10;
+const SLOW_REPLY_BYTES: usize = 256 << 10;
 
 /// A command that is being measured.
 #[derive(Clone, Copy)]
@@ -117,5 +117,14 @@ impl Dispatcher<'_> {
                 monitor.commands_max(),
             );
         }
+    }
+}
+
+/// Counts a long reply about a collection towards a hot key.
+#[inline(always)]
+pub(super) fn note_long_reply(call: &Call<'_>, bytes: usize, shards: &mut dyn ShardSet) {
+    if bytes > LEASED_BYTES_MIN && call.spec.has_one_key && call.spec.group != Group::String {
+        let (shard, key) = shards.locate(call.argv.args[1]);
+        shard.note_long_reply(&key, bytes);
     }
 }

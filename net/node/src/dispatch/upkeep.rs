@@ -21,18 +21,16 @@ impl<'n> Dispatcher<'n> {
             counters.forwards_sent.set(counts.sent);
             counters.forwards_retried.set(counts.retried);
             counters.forwards_failed.set(counts.failed);
-            if let Some(copies) = nodes.hot_copies() {
-                counters.hot_copies.set(copies.count() as u64);
-                counters.hot_copy_reads.set(copies.reads());
-            }
+            counters.forwards_combined.set(counts.combined);
+            counters
+                .hot_copies
+                .set(self.hot_copies.foreign_count() as u64);
         }
-        let copy_ms = self.process.tuning.hot_copy_ms();
-        if copy_ms != self.hot_copy_ms {
-            self.hot_copy_ms = copy_ms;
-            if let Some(nodes) = &mut self.nodes {
-                nodes.keep_hot_copies(copy_ms, shard_bytes(self.process), self.process.hasher);
-            }
+        if self.core() == 0 {
+            self.process.hot_board.expire(self.now().time);
         }
+        self.hot_copies
+            .tick(&self.process.hot_board, self.clock.now().time);
         self.contenders.retry();
         self.tick_shard();
     }
@@ -80,6 +78,7 @@ impl<'n> Dispatcher<'n> {
         }
         self.pace_syncs(shard);
         shard.tick(now);
+        self.tick_leases(shard);
         if shard.cache().may_have_large_tree() {
             self.process.note_large_collections();
         }

@@ -29,7 +29,7 @@ pub(crate) enum Wake {
     Acks,
     /// A blocked client has come for its element.
     Keys,
-    /// A read from flash that somebody else has asked for may have ended.
+    /// A read from flash that somebody else has asked for may have ended, or a write may have got its room or its leases back.
     Disk,
     /// A batch has come back from another core.
     Batch,

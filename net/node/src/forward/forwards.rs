@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use fulmar_cluster::replication::WriteId;
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
+use fulmar_commands::Turn;
 use fulmar_commands::acl::User;
 use fulmar_commands::table::{CommandId, Group};
 use fulmar_protocol::node::{ForwardStatus, HOPS_MAX, OutOfStep, Part, Status};
@@ -38,6 +39,7 @@ use crate::wire::form::ReplyForm;
 use crate::wire::output::ReplyId;
 use crate::wire::pending::Pending;
 
+pub(super) mod combining;
 mod doubts;
 
 /// The most forwarded commands of one core at the same time.
@@ -165,8 +167,8 @@ pub(crate) struct Forward {
     retry_at: Time,
     /// The epoch of the topology by which it was sent last.
     epoch_sent: Epoch,
-    /// When it was sent last, if it is a read whose reply may be reused.
-    pub(crate) keepable_since: Option<Time>,
+    /// Its place among the increments with which it was sent last.
+    pub(super) turn: Option<Turn>,
     /// It waits for a topology of this epoch.
     epoch_wanted: Epoch,
     /// Why it was not executed the last time.
@@ -228,6 +230,8 @@ pub(crate) struct ForwardCounts {
     pub(crate) retried: u64,
     /// Commands that had no reply.
     pub(crate) failed: u64,
+    /// Increments that were sent together with others.
+    pub(crate) combined: u64,
 }
 
 /// The forwarded commands of a core.
@@ -239,6 +243,7 @@ pub(crate) struct Forwards {
     /// Commands that are sent again when the topology or a link has changed.
     waiting: VecDeque<Box<Forward>>,
     doubts: doubts::Doubts,
+    combining: combining::Combining,
     filled: Vec<Filled>,
     pub(super) short_replies: ShortReplies,
     #[expect(clippy::vec_box, reason = "the boxes are what is kept")]
@@ -291,7 +296,7 @@ impl Forward {
             answer_by: None,
             retry_at: now,
             epoch_sent: Epoch(0),
-            keepable_since: None,
+            turn: None,
             epoch_wanted: Epoch(0),
             refused: None,
             was_sent: false,
@@ -319,13 +324,6 @@ impl Forward {
     /// without the keys.
     pub(crate) fn hops(&self) -> u8 {
         self.hops
-    }
-
-    /// Whether its reply may be reused, if the owner allows it.
-    pub(crate) fn is_keepable(&self) -> bool {
-        self.id
-            .is_some_and(|id| super::hot_copies::may_be_copied(id, self.args.count()))
-            && !self.may_read_replica
     }
 
     /// Whether it may write. A transaction's queue is checked as a whole.
@@ -383,6 +381,7 @@ impl Forwards {
     pub(crate) fn new(args_bytes_max: usize, random: u64) -> Self {
         Self {
             doubts: doubts::Doubts::new(random),
+            combining: combining::Combining::default(),
             places: Vec::new(),
             free: Vec::new(),
             waiting: VecDeque::new(),
@@ -449,7 +448,10 @@ impl Forwards {
     }
 
     fn count(&self) -> usize {
-        self.places.len() - self.free.len() + self.waiting.len() + self.doubts.answered_count()
+        self.places.len() - self.free.len()
+            + self.waiting.len()
+            + self.doubts.answered_count()
+            + self.combining.unsent_count
     }
 
     /// Whether any are waiting to be sent again.
@@ -491,12 +493,6 @@ impl Forwards {
         debug_assert!(earlier.is_none(), "an id belongs to one command");
     }
 
-    /// The command with this id, if its reply may be reused.
-    pub(crate) fn keepable(&mut self, id: RequestId) -> Option<(&Forward, Time)> {
-        let forward = self.get(id)?.forward.as_deref()?;
-        Some((forward, forward.keepable_since?))
-    }
-
     fn get(&mut self, id: RequestId) -> Option<&mut Place> {
         let place = self.places.get_mut(id.index())?;
         (u32::from(place.generation) == id.0 >> 16 && place.forward.is_some()).then_some(place)
@@ -531,6 +527,9 @@ impl Forwards {
         bytes: &[u8],
         is_last: bool,
     ) -> Result<(), OutOfStep> {
+        if let Some(members) = self.members_of(id, true) {
+            return self.answer_members(&members, bytes, is_last);
+        }
         let Some(Place {
             forward: Some(forward),
             ..
@@ -632,6 +631,15 @@ impl Forwards {
     /// Handles the status of a command that was not executed. `epoch` is that of this node's topology.
     pub(crate) fn handle_status(&mut self, status: &Status, epoch: Epoch, now: Time) {
         let id = RequestId(status.request);
+        for member in self
+            .members_of(id, status.status != ForwardStatus::Working)
+            .unwrap_or_else(|| vec![id])
+        {
+            self.apply_status(member, status, epoch, now);
+        }
+    }
+
+    fn apply_status(&mut self, id: RequestId, status: &Status, epoch: Epoch, now: Time) {
         if status.status == ForwardStatus::Working {
             let forward = self.get(id).and_then(|place| place.forward.as_mut());
             return (forward.into_iter())
@@ -926,12 +934,14 @@ impl Forwards {
         let args_bytes = sent()
             .chain(self.waiting.iter().map(Box::as_ref))
             .chain(self.doubts.writes())
+            .chain(self.combining.unsent())
             .map(|one| one.args.heap_bytes());
         assert_eq!(self.args_bytes, args_bytes.sum::<usize>());
     }
 
     /// Gives up the commands whose deadline is over.
     pub(crate) fn expire(&mut self, now: Time) {
+        self.forget_abandoned_groups();
         self.give_up(true, now, |forward| {
             forward.answer_by.is_some_and(|at| at <= now)
         });

@@ -7,13 +7,11 @@
 //! patience.rs           how long a client may still wait
 //! gather.rs             commands that several nodes execute in parts
 //! transaction_codec.rs  a transaction as one command
-//! hot_copies.rs         other nodes' hot keys, answered here for a moment
 //! ```
 
 pub(crate) mod forwards;
 pub(crate) mod frames;
 pub(crate) mod gather;
-pub(crate) mod hot_copies;
 pub(crate) mod lateness;
 pub(crate) mod node_request;
 pub(crate) mod patience;

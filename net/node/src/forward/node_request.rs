@@ -10,6 +10,9 @@ const OVERVIEW: &[u8] = b"SURVEY";
 const SCAN: &[u8] = b"SCAN-RANGES";
 const DUMP: &[u8] = b"LIST-ITEMS";
 const ACKS: &[u8] = b"WAIT";
+const HOT_KEYS: &[u8] = b"HOT-KEYS";
+const LEASE: &[u8] = b"LEASE";
+const REVOKE: &[u8] = b"REVOKE";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeRequest<'a> {
@@ -34,6 +37,17 @@ pub(crate) enum NodeRequest<'a> {
     Scan(ScanRequest<'a>),
     /// Answer with the next lines of a list of keys for a memcached client.
     Dump(DumpRequest),
+    /// Note that the sender gives leases of `ms` for these keys. Each has its database and its load before it.
+    HotKeys { ms: u64, keys: &'a [&'a [u8]] },
+    /// Answer with a lease, and count the reads that the sender's copies have answered.
+    Lease {
+        database: u8,
+        key: &'a [u8],
+        reads_count: u64,
+        reads_bytes: u64,
+    },
+    /// Give up the leases in a range.
+    Revoke { range: u16 },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +129,20 @@ impl<'a> NodeRequest<'a> {
                 digits(one.shard.into()),
                 digits(one.cursor),
             ]),
+            Self::HotKeys { ms, keys } => Pending::of(&[&[HOT_KEYS, digits(ms)], keys].concat()),
+            Self::Lease {
+                database,
+                key,
+                reads_count,
+                reads_bytes,
+            } => Pending::of(&[
+                LEASE,
+                digits(database.into()),
+                key,
+                digits(reads_count),
+                digits(reads_bytes),
+            ]),
+            Self::Revoke { range } => Pending::of(&[REVOKE, digits(range.into())]),
             Self::Overview => Pending::of(&[OVERVIEW]),
         }
     }
@@ -153,13 +181,26 @@ impl<'a> NodeRequest<'a> {
                 shard: number(shard)?,
                 cursor: number(cursor)?,
             }),
+            [HOT_KEYS, ms, ref keys @ ..] => Self::HotKeys {
+                ms: number(ms)?,
+                keys,
+            },
+            [LEASE, database, key, count, bytes] => Self::Lease {
+                database: number(database)?,
+                key,
+                reads_count: number(count)?,
+                reads_bytes: number(bytes)?,
+            },
+            [REVOKE, range] => Self::Revoke {
+                range: number(range)?,
+            },
             [OVERVIEW] => Self::Overview,
             _ => Self::Command(args),
         })
     }
 }
 
-fn number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
+pub(crate) fn number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 

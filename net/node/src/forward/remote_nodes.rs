@@ -4,21 +4,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fulmar_cluster::{Epoch, FormatLevel, NodeId, ShardIndex, Slot, Time};
-use fulmar_engine::KeyHasher;
-use fulmar_protocol::command::Argv;
-use fulmar_protocol::node::{
-    ARGUMENTS_MAX, AS_USER, Encoder, Fence, ForwardHead, ForwardOptions, HOPS_MAX, OutOfStep, Part,
-    Purpose, Reply, ReplyForm, Status,
-};
-use fulmar_protocol::resp::RespVersion;
+use fulmar_cluster::{Epoch, FormatLevel, NodeId, ShardIndex, Time};
+use fulmar_protocol::node::{OutOfStep, Part, Purpose, Reply, Status};
 use fulmar_shard::{Budget, Bug};
 
 use super::forwards::{
     Destination, FORWARD_MS_MAX, Failure, Filled, Forward, ForwardCounts, Forwards, RequestId,
 };
 use super::frames as command;
-use super::hot_copies::{HotCopies, SentRead};
 use super::patience::Patience;
 use super::short_replies::ShortReplies;
 use crate::cluster::serving::Serving;
@@ -32,6 +25,7 @@ use crate::link::relays::Relays;
 use crate::link::replicate::Broken;
 
 mod replication;
+mod sending;
 
 /// The other nodes, as one core sees them.
 pub(crate) struct RemoteNodes<'n> {
@@ -50,8 +44,6 @@ pub(crate) struct RemoteNodes<'n> {
     pub(crate) relays: Relays,
     forwards: Forwards,
     patience: Patience,
-    /// `None` if this node keeps no copies.
-    hot_copies: Option<HotCopies>,
     now: Time,
     /// The view or a link has changed, so waiting commands may be sent.
     has_changed: bool,
@@ -97,18 +89,11 @@ impl<'n> RemoteNodes<'n> {
             relays: Relays::default(),
             forwards: Forwards::new((shard_bytes / 8).clamp(1 << 20, bytes_max), random),
             patience: Patience::default(),
-            hot_copies: None,
             now: Time(0),
             has_changed: false,
             broken: Broken::default(),
             leader: CutLeader::default(),
         }
-    }
-
-    /// Keeps copies of other nodes' hot keys for at most `ms` from now on, or none for 0. `memory_bytes` is
-    /// the core's memory.
-    pub(crate) fn keep_hot_copies(&mut self, ms: u16, memory_bytes: usize, hasher: KeyHasher) {
-        self.hot_copies = (ms > 0).then(|| HotCopies::new(ms, memory_bytes, hasher, self.now));
     }
 
     pub(crate) fn shared(&self) -> &'n Shared {
@@ -186,18 +171,13 @@ impl<'n> RemoteNodes<'n> {
         }
     }
 
-    /// Stops waiting for former members, and drops copies from former owners.
+    /// Stops waiting for former members.
     fn reroute(&mut self) {
         if let Some(view) = self.view.get() {
             let topology = view.topology();
-            let is_owner =
-                |node, range| topology.copies(range).primary == node && !topology.is_whole();
             let is_member = |node| topology.member(node).is_some();
             let working: Vec<_> = self.links.reached(Purpose::Forward, self.now).collect();
             self.forwards.handle_members(self.now, &working, is_member);
-            if let Some(copies) = &mut self.hot_copies {
-                copies.handle_owners(self.now, is_owner);
-            }
         }
     }
 
@@ -224,6 +204,7 @@ impl<'n> RemoteNodes<'n> {
 
     /// Sends commands that were waiting for a change, or are due. Returns whether the view or a link has changed.
     pub(crate) fn turn(&mut self) -> bool {
+        self.send_groups();
         self.forwards.check_old_detours();
         self.has_changed |= self.forwards.resolve_doubts(self.now);
         let is_time = self.has_changed || !self.is_timer_set;
@@ -283,9 +264,7 @@ impl<'n> RemoteNodes<'n> {
             self.forwards.check_integrity();
         }
         self.patience.tick(self.now);
-        if let Some(copies) = &mut self.hot_copies {
-            copies.expire(self.now);
-        }
+
         self.links.overload_ms = self.shared.overload_ms.load(Ordering::Relaxed);
         for (node, relay) in self.forwards.paths_in_use() {
             self.links.keep_open(
@@ -331,25 +310,8 @@ impl<'n> RemoteNodes<'n> {
 
     /// The memory of commands on their way, and of all that waits for links.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let copies = self.hot_copies.as_ref().map_or(0, HotCopies::heap_bytes);
         let waiting = self.links.heap_bytes() + self.relays.heap_bytes();
-        waiting + self.forwards.heap_bytes() + copies
-    }
-
-    /// The copies of other nodes' hot keys, if this node keeps any.
-    pub(crate) fn hot_copies(&self) -> Option<&HotCopies> {
-        self.hot_copies.as_ref()
-    }
-
-    /// The value of another node's key, if this core may return it to a client at `now`.
-    #[inline]
-    pub(crate) fn read_hot_copy(
-        &mut self,
-        args: &[&[u8]],
-        connection: ConnectionId,
-        now: Time,
-    ) -> Option<&[u8]> {
-        self.hot_copies.as_mut()?.read(args, connection, now)
+        waiting + self.forwards.heap_bytes()
     }
 
     pub(crate) fn forward_counts(&self) -> ForwardCounts {
@@ -383,9 +345,9 @@ impl<'n> RemoteNodes<'n> {
         {
             return self.forwards.fail(&forward, Failure::NotExecuted);
         }
-        self.note_written(&forward);
-        if let Some(forward) = self.send(forward) {
-            self.forwards.retry_later(forward, self.now);
+        match self.forwards.may_combine(&forward) && self.format_level() >= FormatLevel::LEASES {
+            true => self.combine(forward),
+            false => self.send_or_keep(forward),
         }
     }
 
@@ -420,114 +382,6 @@ impl<'n> RemoteNodes<'n> {
         } else {
             self.forwards.drop_lost(forward);
         }
-    }
-
-    /// Called before a command is sent or kept: copies of the keys that it writes are spent.
-    fn note_written(&mut self, forward: &Forward) {
-        if let Some(copies) = &mut self.hot_copies
-            && forward.may_write()
-        {
-            let now = self.now;
-            forward
-                .args
-                .with_argv(|argv| copies.handle_command(argv.args, now));
-        }
-    }
-
-    fn send(&mut self, mut forward: Box<Forward>) -> Option<Box<Forward>> {
-        let Some(view) = self.view.get() else {
-            return Some(forward);
-        };
-        if let Some(redirection) = forward.redirection {
-            let first_slot =
-                |argv: &Argv<'_>| forward.id?.spec().keys_in(argv.args).map(Slot::of).next();
-            let slot = forward.args.with_argv(first_slot);
-            let Some(slot) = slot.filter(|slot| view.is_owner_informed(slot.range())) else {
-                return Some(forward);
-            };
-            let cluster = view.cluster_for(redirection.ports);
-            self.forwards
-                .refuse(&forward, &cluster.moved(slot.number()));
-            return None;
-        }
-        let Some(target) = view.topology().member(forward.node) else {
-            if forward.range.is_some() {
-                return Some(forward);
-            }
-            self.forwards.drop_lost(forward);
-            return None;
-        };
-        if self
-            .forwards
-            .is_behind_detour(forward.destination.connection)
-            && !Bug::OvertakesDetour.is_on()
-        {
-            return Some(forward);
-        }
-        if forward.user.is_some() && forward.args.count() + 2 > ARGUMENTS_MAX {
-            self.forwards.fail(&forward, Failure::TooLong);
-            return None;
-        }
-        let epoch = view.topology().epoch();
-        let fence = Fence {
-            epoch: epoch.0,
-            sender_incarnation: self.shared.incarnation.0,
-            target_incarnation: target.incarnation.0,
-        };
-        let name = Remote::Node(forward.node).link_for(Purpose::Forward);
-        let Some((writer, relay)) = self.links.writer_and_relay(name, self.now) else {
-            return Some(forward);
-        };
-        debug_assert_ne!(
-            relay,
-            Some(forward.node),
-            "a detour leads through a third node"
-        );
-        forward.relay = relay;
-        let options = ForwardOptions {
-            form: match forward.destination.form.version() {
-                RespVersion::Resp2 => ReplyForm::Resp2,
-                RespVersion::Resp3 => ReplyForm::Resp3,
-            },
-            hops: forward.hops().min(HOPS_MAX),
-            may_read_replica: forward.may_read_replica,
-            is_local: forward.range.is_none(),
-            is_untouched: forward.is_untouched
-                && view.topology().format_level() >= FormatLevel::RECENCY,
-        };
-        let id = self.forwards.reserve();
-        if forward.may_write() && view.topology().format_level() >= FormatLevel::RECEIPTS {
-            self.forwards.name_write(id, &mut forward, self.now);
-        }
-        forward.was_in_branch |= view.topology().branch().is_some();
-        let copies = self.hot_copies.as_mut();
-        forward.is_for_sole_primary = view.topology().is_whole();
-        // A single server's reads are never stale.
-        let copies = copies.filter(|_| forward.is_keepable() && !forward.is_for_sole_primary);
-        let copy_reads = forward.args.with_argv(|argv| {
-            let copy_reads = copies.map(|copies| copies.take_reads(argv.args[1]));
-            let head = ForwardHead {
-                fence,
-                options,
-                copy_reads,
-                write_id: forward.write_id.map(|id| (id.slot, id.sequence)),
-                database: forward.database.0,
-            };
-            if forward.needs_reply_room(argv.args, self.budget) {
-                Encoder::new(writer).reply_room(self.budget.reply_room() as u64);
-            }
-            match &forward.user {
-                None => command::encode(writer, id.0, &head, argv.args),
-                Some(user) => {
-                    let args = [&[AS_USER, user.name()], argv.args].concat();
-                    command::encode(writer, id.0, &head, &args);
-                }
-            }
-            copy_reads
-        });
-        forward.keepable_since = copy_reads.map(|_| self.now);
-        self.forwards.put(id, forward, epoch);
-        None
     }
 
     fn send_again(&mut self) {
@@ -578,7 +432,6 @@ impl<'n> RemoteNodes<'n> {
                 self.forwards.fail(&forward, Failure::Down);
                 continue;
             }
-            self.note_written(&forward);
             if let Some(forward) = self.send(forward) {
                 waiting = connection;
                 self.forwards.retry_later(forward, self.now);
@@ -609,26 +462,7 @@ impl<'n> RemoteNodes<'n> {
     /// This frame is not allowed after the earlier ones.
     pub(crate) fn handle_reply(&mut self, reply: &Reply<'_>) -> Result<(), OutOfStep> {
         let id = RequestId(reply.request);
-        self.keep_hot_copy(id, reply);
         self.forwards.handle_reply(id, reply.bytes, reply.is_last)
-    }
-
-    /// Keeps a reply as a copy, if it is complete. Longer ones are not kept.
-    fn keep_hot_copy(&mut self, id: RequestId, reply: &Reply<'_>) {
-        let Some(copies) = &mut self.hot_copies else {
-            return;
-        };
-        if reply.keep_ms.is_none() && copies.is_empty() {
-            return;
-        }
-        if let Some((forward, at)) = self.forwards.keepable(id) {
-            let node = forward.node;
-            let keep_ms = reply.keep_ms.filter(|_| reply.is_last);
-            forward.args.with_argv(|argv| {
-                let read = SentRead { node, at };
-                copies.handle_reply(argv.args, reply.bytes, keep_ms, read, self.now);
-            });
-        }
     }
 
     /// The command whose client waits for the reply of which this is a part.
@@ -811,7 +645,6 @@ mod tests {
 
     use fulmar_cluster::{Incarnation, NodeId, Range, ShardIndex, Time};
     use fulmar_commands::table::CommandId;
-    use fulmar_engine::KeyHasher;
     use fulmar_protocol::node::Purpose;
     use fulmar_protocol::resp::RespVersion;
 
@@ -821,7 +654,6 @@ mod tests {
     use crate::cluster::shared::Shared;
     use crate::config::cluster::ClusterConfig;
     use crate::forward::forwards::{Destination, Forward, Target};
-    use crate::forward::hot_copies::SentRead;
     use crate::host::ConnectionId;
     use crate::link::links::{LinkAction, LinkName, Remote};
     use crate::wire::form::ReplyForm;
@@ -934,32 +766,5 @@ mod tests {
             nodes.link_ended(id, false);
             assert_eq!(nodes.broken.has(OTHER), name == direct, "{name:?}");
         }
-    }
-
-    #[test]
-    fn a_write_that_waits_to_be_sent_ends_the_copy() {
-        let shared = shared();
-        let budget = fulmar_shard::Budget::new(64 << 20, 1, fulmar_engine::Eviction::Never);
-        let mut nodes =
-            RemoteNodes::new(&shared, &budget, ShardIndex(0), 1, (1 << 20, 64 << 20), 0);
-        nodes.keep_hot_copies(250, 1 << 30, KeyHasher::new([1, 2, 3, 4]));
-        let connection = ConnectionId::new(1, 0);
-        let (key, now) = (b"bar", Time(1_000));
-        nodes.start_turn(now);
-        // The other node cannot be reached for a while.
-        nodes.link_failed(Remote::Node(OTHER).link_for(Purpose::Forward));
-        let read = SentRead {
-            node: OTHER,
-            at: now,
-        };
-        let copies = nodes.hot_copies.as_mut().expect("given");
-        copies.handle_reply(&[b"GET", key], b"$1\r\nv\r\n", Some(250), read, now);
-        assert_eq!(
-            nodes.read_hot_copy(&[b"GET", key], connection, now),
-            Some(&b"v"[..])
-        );
-        nodes.forward(set_bar(now));
-        assert_eq!(nodes.forward_counts().sent, 0, "it waits");
-        assert_eq!(nodes.read_hot_copy(&[b"GET", key], connection, now), None);
     }
 }

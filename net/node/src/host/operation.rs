@@ -21,6 +21,8 @@ pub struct ConnectionId {
 impl ConnectionId {
     /// That of no connection.
     pub(crate) const NOBODY: Self = Self::new(u32::MAX, 0);
+    /// Stands for a core when it asks other nodes about hot keys.
+    pub(crate) const HOT_KEYS: Self = Self::new(u32::MAX, 1);
 
     /// The id with this index and generation.
     pub const fn new(index: u32, generation: u32) -> Self {

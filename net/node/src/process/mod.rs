@@ -24,6 +24,7 @@ use crate::config::{Config, Dispatch, Io};
 use crate::cuts::{IncomingCuts, OutgoingCuts};
 use crate::flash::{DiskCounts, FlashFile, OpenedFlash};
 use crate::host::Host;
+use crate::hot::board::HotBoard;
 use crate::locks::lock;
 use crate::push::monitors::Monitors;
 use crate::push::pubsub::{KeyEvents, PubSub};
@@ -52,6 +53,7 @@ pub(crate) struct Process {
     pub(crate) control: CoreHandle,
     pub(crate) budget: Arc<Budget>,
     pub(crate) learner: Arc<Learner>,
+    pub(crate) hot_board: HotBoard,
     clear_comparison: Mutex<Comparison>,
     /// For each core, the memory of the client that it would disconnect first.
     pub(crate) sheddable_bytes: Box<[AtomicUsize]>,
@@ -131,10 +133,11 @@ impl Process {
             parts.config.compression_exempt.clone(),
             parts.host.compresses_early(),
         );
-        parts
-            .shards
-            .iter_mut()
-            .for_each(|shard| shard.learn_with(Arc::clone(&learner)));
+        let hot_board = HotBoard::default();
+        for shard in &mut parts.shards {
+            shard.learn_with(Arc::clone(&learner));
+            shard.revoke_through(Arc::clone(&hot_board.revocations));
+        }
         let flash = parts
             .flash
             .map(|opened| Arc::new(FlashFile::new(opened, &budget, parts.started.time)));
@@ -165,6 +168,7 @@ impl Process {
             budget,
             flash,
             learner,
+            hot_board,
             clear_comparison: Mutex::default(),
             sheddable_bytes: (0..cores_count).map(|_| AtomicUsize::new(0)).collect(),
             clients: Clients::new(&parts.config),

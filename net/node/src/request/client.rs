@@ -28,6 +28,7 @@ use crate::dispatch::receipts::DueReceipt;
 use crate::forward::gather::SELECT;
 use crate::host::Socket;
 use crate::host::socket::ClientAddress;
+use crate::hot::order::HotOrder;
 use crate::shards::token::Tokens;
 use crate::wire::output::Output;
 
@@ -100,14 +101,14 @@ pub(crate) struct Client {
     pub(super) receipt: Option<Box<DueReceipt>>,
     /// A [long reply](super::jobs::long_reply) to its present command was given up.
     pub(crate) reads_at_once: bool,
-    /// How often its present command was [split](super::jobs::split), and aborted.
+    /// How often its present command was [split](super::jobs::split) or has used copies, and was aborted.
     pub(crate) aborts_count: u8,
+    pub(super) hot_order: HotOrder,
     /// Set while a command is executed that may wait for an element.
     pub(crate) waiter: Option<Arc<Waiter>>,
     /// What that command has left with [`Steps::Blocked`](fulmar_shard::Steps).
     pub(crate) resolved: Box<str>,
-    /// It must stay on its core: another one's links could overtake its messages, and that core's hot copies may be
-    /// older than its writes.
+    /// It must stay on its core: another one's links could overtake its messages.
     pub(crate) has_used_links: bool,
     /// Its last script or transaction was suspended. The next may be as long, even with another text.
     pub(super) was_long: bool,
@@ -180,6 +181,7 @@ impl Client {
             receipt: None,
             reads_at_once: false,
             aborts_count: 0,
+            hot_order: HotOrder::default(),
             waiter: None,
             resolved: Box::default(),
             has_used_links: false,

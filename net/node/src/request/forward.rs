@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fulmar_cluster::{NodeId, Range};
 use fulmar_commands::acl::User;
-use fulmar_commands::table::{CommandId, Scope};
+use fulmar_commands::table::Scope;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_shard::{Access, Outcome, Purpose, UNASKED_BYTES_MAX};
@@ -14,18 +14,14 @@ use crate::cluster::route::keys_or_empty;
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::dispatch::{Dispatcher, PENDING_REPLIES_MAX};
 use crate::forward::forwards::{Destination, Failure, Forward, Redirection, Target};
-use crate::forward::hot_copies::may_be_copied;
 use crate::shards::contenders::Contender;
 use crate::shards::message;
-use crate::wire::form::with_sink;
 use crate::wire::output::Output;
 use crate::wire::pending::Pending;
 use crate::wire::replies::Replies;
-use crate::wire::translate::append_reply;
 
 impl Client {
-    /// Reserves the place of the reply, and sends the command. A read of a hot key is answered from a copy here, if
-    /// there is one and the client accepts slightly outdated values.
+    /// Reserves the place of the reply, and sends the command.
     #[inline(never)]
     pub(super) fn forward(
         &mut self,
@@ -34,16 +30,6 @@ impl Client {
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         let (spec, args, mode) = (request.spec, request.argv.args, self.mode());
-        // A transaction must not be decided by a value that is older than its WATCH.
-        let accepts_hot_copies = !mode.is_cluster_aware
-            && !self.state.tracking.is_on()
-            && !self.transaction.has_foreign_watches();
-        if may_be_copied(spec.id, args.len())
-            && accepts_hot_copies
-            && answer_from_hot_copy(request, context)
-        {
-            return Ok(());
-        }
         if context.output.pending_count() >= PENDING_REPLIES_MAX {
             return Err(Event::Reply.into());
         }
@@ -107,27 +93,6 @@ impl Client {
     pub(super) fn script_user(&self) -> Option<Arc<User>> {
         self.limited().map(|state| Arc::clone(&state.user))
     }
-}
-
-fn answer_from_hot_copy(request: &Request<'_, '_>, context: &mut Context<'_, '_>) -> bool {
-    let (id, now, nodes) = (
-        request.spec.id,
-        context.now(),
-        context.dispatcher.nodes_mut(),
-    );
-    let Some(copy) =
-        nodes.and_then(|nodes| nodes.read_hot_copy(request.argv.args, context.id, now))
-    else {
-        return false;
-    };
-    match id {
-        CommandId::GETITEM => append_reply(copy, request.form, context.output.replies()),
-        _ => with_sink(request.form, context.output.replies(), |sink| {
-            sink.bulk(copy);
-        }),
-    }
-    context.dispatcher.count(id, Outcome::Done);
-    true
 }
 
 /// Keeps a command that another core did not execute because its keys were moving. It is executed here,

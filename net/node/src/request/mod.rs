@@ -5,6 +5,7 @@
 //! queue     is it kept for EXEC?
 //! block     may it wait for an element? Then the steps below are taken for each attempt
 //! place     here, on another node (`forward`), or on several (`gather`)?
+//! hot       can a copy of a hot key answer it?
 //! execute   take its shards, prepare it, run it, reply
 //! ```
 //!
@@ -20,6 +21,7 @@ mod client;
 mod context;
 mod execute;
 mod forward;
+mod hot_reads;
 mod job;
 pub(crate) mod jobs;
 mod long_command;
@@ -149,6 +151,11 @@ impl Client {
         }
         if context.dispatcher.nodes().is_some() {
             let place = self.place(request, context.dispatcher)?;
+            if request.may_meet_hot_keys(context.dispatcher)
+                && self.try_hot_copies(request, place, context)?
+            {
+                return Ok(());
+            }
             let may_write = spec.is_write() || spec.id == CommandId::EXEC;
             if may_write {
                 self.record_writes(request, context.dispatcher);
@@ -160,6 +167,10 @@ impl Client {
                 Place::Node(node) => return self.forward(request, node, context),
                 Place::Several => return self.gather(request, context),
             }
+        } else if request.may_meet_hot_keys(context.dispatcher)
+            && self.try_hot_copies(request, Place::Here, context)?
+        {
+            return Ok(());
         }
         self.execute(request, context)
     }

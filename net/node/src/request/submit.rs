@@ -151,6 +151,7 @@ impl Client {
             sender: Sender::Client(&self.state),
         };
         !spec.may_take_steps
+            && !context.dispatcher.hot_copies.may_have(key)
             && context
                 .dispatcher
                 .run_on_one(

@@ -4,6 +4,10 @@
 //! its memory can be reused. A core has at most [`BATCHES_IN_FLIGHT_MAX`] batches at each other core, and
 //! every inbox has room for all of them, as requests and as replies. So sending never blocks and never fails.
 
+mod runs;
+
+use std::collections::VecDeque;
+
 use fulmar_cluster::ShardIndex;
 use fulmar_cluster::replication::LogOffset;
 use fulmar_cluster::replication::WriteId;
@@ -73,6 +77,7 @@ pub(crate) struct Batch {
     /// The replies that must be held until the replicas have their writes.
     pub(crate) large_writes: Vec<((ConnectionId, ReplyId), LargeWrites)>,
     requests: Vec<Request>,
+    runs: VecDeque<runs::Run>,
     /// The arguments, each after its length.
     bytes: Vec<u8>,
     /// The bytes of commands that have been executed.
@@ -93,7 +98,7 @@ pub(crate) enum Attempt {
     Paused,
     /// It was not executed: a blocked client comes first.
     WaitsForKey,
-    /// It waits for the disk,
+    /// It waits for the disk or for the holders of copies,
     WaitsForDisk,
     /// or for a long command. Other clients' commands may pass it.
     WaitsForLock,
@@ -120,6 +125,7 @@ impl Batch {
             series: 0,
             large_writes: Vec::new(),
             requests: Vec::new(),
+            runs: VecDeque::new(),
             bytes: Vec::new(),
             bytes_read: 0,
             replies: Replies::default(),
@@ -141,7 +147,14 @@ impl Batch {
             );
             self.bytes.extend_from_slice(arg);
         }
+        let is_repeated = self
+            .requests
+            .last()
+            .is_some_and(|last| (last.hash, last.range) == (request.hash, request.range));
         self.requests.push(request);
+        if is_repeated {
+            self.extend_run(args);
+        }
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -249,6 +262,7 @@ impl Batch {
         (self.is_slow, self.is_returned) = (false, false);
 
         self.requests.clear();
+        self.runs = VecDeque::new();
         self.bytes.clear();
         Intent::Write.begin(self.requests.as_ptr());
         Intent::Write.begin(self.bytes.as_ptr());

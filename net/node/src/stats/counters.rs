@@ -13,6 +13,10 @@ pub(crate) struct Counters {
     pub(crate) borrows: Counter,
     pub(crate) borrows_failed: Counter,
     pub(crate) split_commands: Counter,
+    pub(crate) own_copy_reads: Counter,
+    /// Increments that were combined in batches, and on their way to other nodes.
+    pub(crate) combined_in_batches: Counter,
+    pub(crate) forwards_combined: Counter,
     pub(crate) messages: Counter,
     pub(crate) commands_by_message: Counter,
     pub(crate) doorbells: Counter,

@@ -33,8 +33,6 @@ pub(crate) enum ReplyForm {
         request: u32,
         /// The client's version of RESP.
         version: RespVersion,
-        /// Whether that node may reuse the reply.
-        keep: Keep,
         room: ReplyRoom,
     },
 }
@@ -105,27 +103,6 @@ impl ReplyRoom {
     }
 }
 
-/// Whether another node may reuse a reply for a while.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Keep {
-    /// It may not.
-    No,
-    /// It has asked for permission. Its copy has answered this many reads of the key since it last asked.
-    Asked { copy_reads: u32 },
-    /// It may, for this many milliseconds from its request on.
-    For { ms: u16 },
-}
-
-impl Keep {
-    /// The time in milliseconds that the reply contains.
-    pub(crate) fn ms(self) -> Option<u16> {
-        match self {
-            Self::No | Self::Asked { .. } => None,
-            Self::For { ms } => Some(ms),
-        }
-    }
-}
-
 /// Calls `reply` with an encoder for this form.
 #[inline]
 pub(crate) fn with_sink<R>(
@@ -142,9 +119,8 @@ pub(crate) fn with_sink<R>(
         ReplyForm::Node {
             request,
             version,
-            keep,
             room,
-        } => out.with_frames((request, version, keep.ms()), room.bytes(), reply),
+        } => out.with_frames((request, version), room.bytes(), reply),
         ReplyForm::Unframed(version, room) => reply(&mut out.copying_sink(version, room.bytes())),
     }
 }

@@ -145,6 +145,11 @@ impl Output {
         self.next_id
     }
 
+    /// Whether one of the first `count` places is still pending.
+    pub(crate) fn awaits_any_of_first(&self, count: u64) -> bool {
+        matches!(self.pieces.front(), Some(Piece::Pending(id)) if id.0 < count)
+    }
+
     /// Fills in a pending reply and its values.
     ///
     /// # Errors

@@ -62,7 +62,7 @@ impl Pending {
         self.iter().collect()
     }
 
-    fn iter(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let (bytes, mut start) = (&self.bytes[..], 0);
         (self.ends.iter()).map(move |&end| &bytes[std::mem::replace(&mut start, end)..end])
     }

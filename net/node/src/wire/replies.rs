@@ -13,7 +13,7 @@ use std::sync::Arc;
 use fulmar_protocol::node::{self, PART_BYTES_MAX};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::{Leased, ValueSink};
+use fulmar_shard::{LEASED_BYTES_MIN, Leased, ValueSink};
 
 use super::output::OUTPUT_BYTES_MAX;
 use super::segment::{Body, Coding, Segment, Shared};
@@ -70,12 +70,12 @@ impl Replies {
     #[inline]
     pub(crate) fn with_frames<R>(
         &mut self,
-        (request, version, keep_ms): (u32, RespVersion, Option<u16>),
+        (request, version): (u32, RespVersion),
         bytes_max: usize,
         reply: impl FnOnce(&mut dyn ValueSink) -> R,
     ) -> R {
         let (mut encoder, mut segments) = (node::Encoder::new(&mut self.bytes), Vec::new());
-        let mut frame = encoder.reply_in_place(request, keep_ms);
+        let mut frame = encoder.reply_in_place(request, None);
         let start = frame.payload().len();
         let result = reply(&mut RespSink {
             encoder: Encoder::new(frame.payload(), version),
@@ -116,22 +116,23 @@ impl Replies {
 
     /// Appends a message or a whole reply in RESP.
     pub(crate) fn append_shared(&mut self, shared: &Arc<Shared>) {
-        // The end of the last line is copied, since a segment needs a byte behind it.
-        let copied = if shared.is_long() {
-            shared.bytes.len() - 2
-        } else {
-            0
-        };
-        if copied > 0 {
-            let body = Body::Shared(Arc::clone(shared), 0..copied);
-            self.values_bytes += copied;
+        self.append_shared_part(shared, 0..shared.bytes.len());
+    }
+
+    /// The same for some of its values.
+    pub(crate) fn append_shared_part(&mut self, shared: &Arc<Shared>, mut part: Range<usize>) {
+        if shared.is_long() && part.len() >= LEASED_BYTES_MIN {
+            // The end of the last line is copied, since a segment needs a byte behind it.
+            let body = Body::Shared(Arc::clone(shared), part.start..part.end - 2);
+            self.values_bytes += body.len();
             self.segments.push(Segment {
                 at: self.bytes.len(),
                 body,
                 coding: Coding::None,
             });
+            part.start = part.end - 2;
         }
-        self.bytes.extend_from_slice(&shared.bytes[copied..]);
+        self.bytes.extend_from_slice(&shared.bytes[part]);
     }
 
     /// Whether they can be sent as they are.

@@ -31,6 +31,14 @@ pub(crate) fn translate(
     }
 }
 
+/// Appends one that others have too. A long value is not copied.
+pub(crate) fn append_shared_reply(shared: &Arc<Shared>, form: ReplyForm, replies: &mut Replies) {
+    match form {
+        ReplyForm::Resp(_) => replies.append_shared(shared),
+        _ => append(&shared.bytes, Some(shared), form, replies),
+    }
+}
+
 /// Appends a copy of it.
 pub(crate) fn append_reply(reply: &[u8], form: ReplyForm, replies: &mut Replies) {
     append(reply, None, form, replies);

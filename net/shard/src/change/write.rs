@@ -42,7 +42,16 @@ impl Shard {
         }
         self.changes_count +=
             u64::from(!matches!(effect, Effect::Missing) && cause != Cause::Annotation);
-        self.hot_keys.note(Use::Write, key);
+        debug_assert!(
+            matches!(
+                cause,
+                Cause::Annotation | Cause::Command(Some(KeyEvent::HExpired))
+            ) || !self.leases.has_valid(key, now.time),
+            "a write has revoked its key's lease"
+        );
+        if self.hot_keys.note(Use::Write, key) && self.has_leases() {
+            self.keep_leased_keys(now.time);
+        }
         self.survey.note(Touch::Write, key, &self.cache, now.time);
         self.emit(move || Change::Key(key, cause, effect), now);
     }
@@ -333,6 +342,7 @@ impl Shard {
             self.note_missing_receipts(now);
         }
         self.depose_locks(topology, now);
+        self.leases.end_all();
         self.replicate(now, |replication, store| {
             replication.collect_invalidations(topology, store);
         });

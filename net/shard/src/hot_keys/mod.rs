@@ -6,18 +6,23 @@
 //! Accesses are sampled at random gaps. Each sample is counted in a sketch of recent accesses. A key that was
 //! sampled often becomes a candidate, whose reads and writes are counted separately. Each half second a
 //! candidate's rate is measured and smoothed. It is hot from the threshold on, and cool again after two
-//! seconds below half of it.
+//! seconds below half of it. Long replies count as further accesses.
 //!
 //! Cost: a decrement for each access, two or three cache lines for each sample, 16 KiB, and the candidates'
 //! keys.
 
+mod copy_reads;
+mod leases;
 mod sketch;
 
 use hashbrown::HashTable;
 
 use fulmar_engine::{Database, Key, Time};
 
-use sketch::Sketch;
+pub use self::copy_reads::CopyReads;
+pub(crate) use self::leases::Leases;
+pub use self::leases::{COPIED_BYTES_MAX, LeaseRules, ReadLease, Revocation, Revocations, Written};
+use self::sketch::Sketch;
 
 /// Samples per second that a key at the threshold should have.
 const SAMPLES_PER_SECOND: u32 = 64;
@@ -40,8 +45,12 @@ const FORGET_SHARE: u64 = 4;
 const CANDIDATE_SHARE: u64 = 2;
 /// The most candidates, including hot keys.
 const CANDIDATES_MAX: usize = 64;
-/// A key is worth copies on other nodes if it is read at least this many times as often as it is written.
+/// A key is worth copies if it is read at least this many times as often as it is written,
 const READS_PER_WRITE_MIN: u64 = 4;
+/// and written at most so often in a second.
+const WRITES_MAX: u64 = 50;
+/// So many bytes of replies count as one more access.
+const BYTES_PER_ACCESS: u64 = 16 << 10;
 /// Longer keys are never candidates.
 const HOT_KEY_BYTES_MAX: usize = 1_024;
 
@@ -50,6 +59,8 @@ const HOT_KEY_BYTES_MAX: usize = 1_024;
 pub(crate) enum Use {
     Read,
     Write,
+    /// [`BYTES_PER_ACCESS`] of a reply.
+    Bytes,
 }
 
 /// A hot key and its rates.
@@ -59,10 +70,12 @@ pub struct HotKey {
     pub key: Box<[u8]>,
     /// Its database.
     pub database: Database,
-    /// Reads that found the key, per second.
+    /// Reads per second, misses included.
     pub reads_per_second: u64,
     /// Writes per second, deletions included.
     pub writes_per_second: u64,
+    /// Both, and what its long replies count as.
+    pub load: u64,
 }
 
 /// The detector of a shard.
@@ -84,10 +97,10 @@ struct Candidate {
     hash: u64,
     key: Box<[u8]>,
     database: Database,
-    /// Samples since the last measurement: reads, writes.
-    samples: [u32; 2],
-    /// Smoothed, per second: reads, writes.
-    rates: [u64; 2],
+    /// Samples since the last measurement, by [`Use`].
+    samples: [u32; 3],
+    /// Smoothed, per second.
+    rates: [u64; 3],
     measurements: u8,
     /// It was added since the last measurement, so the first one is too low.
     is_new: bool,
@@ -118,12 +131,34 @@ impl HotKeys {
         }
     }
 
-    /// Counts an access.
+    /// Counts an access; true if it was a sample.
     #[inline]
-    pub(crate) fn note(&mut self, how: Use, key: &Key<'_>) {
+    pub(crate) fn note(&mut self, how: Use, key: &Key<'_>) -> bool {
         self.countdown -= 1;
-        if self.countdown == 0 {
+        let is_sample = self.countdown == 0;
+        if is_sample {
             self.sample(how, key);
+        }
+        is_sample
+    }
+
+    /// Counts many accesses, with as many samples as they would have caused on average.
+    #[cold]
+    pub(crate) fn note_many(&mut self, how: Use, key: &Key<'_>, count: u64) {
+        let gap = u64::from(self.gap);
+        if let (1.., samples @ 1..) = (
+            self.threshold,
+            count.saturating_add(self.next_random() % gap) / gap,
+        ) {
+            self.add_samples(how, key, samples.try_into().unwrap_or(u32::MAX));
+        }
+    }
+
+    /// Counts the length of replies.
+    #[inline]
+    pub(crate) fn note_bytes(&mut self, key: &Key<'_>, bytes: u64) {
+        if bytes >= BYTES_PER_ACCESS {
+            self.note_many(Use::Bytes, key, bytes / BYTES_PER_ACCESS);
         }
     }
 
@@ -134,19 +169,34 @@ impl HotKeys {
             return;
         }
         self.countdown = self.next_gap();
+        self.add_samples(how, key, 1);
+    }
+
+    #[inline(always)]
+    fn add_samples(&mut self, how: Use, key: &Key<'_>, count: u32) {
         if let Some(candidate) = self.find_mut(key) {
-            candidate.samples[how as usize] += 1;
-        } else if self.sketch.add(hash_of(key)) >= self.candidate_samples {
+            let samples = &mut candidate.samples[how as usize];
+            *samples = samples.saturating_add(count);
+        } else if self
+            .sketch
+            .add(hash_of(key), count.try_into().unwrap_or(u16::MAX))
+            >= self.candidate_samples
+        {
             self.admit(key);
         }
     }
 
-    /// Uniform from 1 to twice the average (xorshift64), so that no pattern in the accesses can match it.
+    /// Uniform from 1 to twice the average, so that no pattern in the accesses can match it.
     fn next_gap(&mut self) -> u32 {
+        1 + u32::try_from(self.next_random() >> 40).expect("24 bits") % (2 * self.gap - 1)
+    }
+
+    /// Xorshift64.
+    fn next_random(&mut self) -> u64 {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
         self.random ^= self.random << 17;
-        1 + u32::try_from(self.random >> 40).expect("24 bits") % (2 * self.gap - 1)
+        self.random
     }
 
     fn admit(&mut self, key: &Key<'_>) {
@@ -160,8 +210,8 @@ impl HotKeys {
             hash: hash_of(key),
             key: key.bytes().into(),
             database: key.database(),
-            samples: [0, 0],
-            rates: [0, 0],
+            samples: [0; 3],
+            rates: [0; 3],
             measurements: 0,
             is_new: true,
             is_hot: false,
@@ -185,19 +235,11 @@ impl HotKeys {
         })
     }
 
-    /// Whether a key is hot and mostly read. Also counts `copy_reads`, the reads that copies on other nodes
-    /// have answered.
-    pub(crate) fn is_worth_copies(&mut self, key: &Key<'_>, copy_reads: u32) -> bool {
-        let (gap, random) = (self.gap, self.random);
-        let Some(candidate) = self.find_mut(key) else {
-            return false;
-        };
-        // As many samples as these reads would have caused here, on average.
-        let rest = u64::from(copy_reads % gap) > random % u64::from(gap);
-        let samples = &mut candidate.samples[Use::Read as usize];
-        *samples = samples.saturating_add(copy_reads / gap + u32::from(rest));
-        let [reads, writes] = candidate.rates;
-        candidate.is_hot && reads >= writes.saturating_mul(READS_PER_WRITE_MIN)
+    /// The hot keys that are mostly read.
+    pub(crate) fn worth_copies(&self) -> impl Iterator<Item = HotKey> + '_ {
+        self.hot().filter(|hot| {
+            hot.writes_per_second <= WRITES_MAX.min(hot.reads_per_second / READS_PER_WRITE_MIN)
+        })
     }
 
     fn find_mut(&mut self, key: &Key<'_>) -> Option<&mut Candidate> {
@@ -224,7 +266,7 @@ impl HotKeys {
             }
             let measured = samples.map(|count| u64::from(count) * gap * 1_000 / ms);
             one.measure(measured);
-            one.update(measured[0] + measured[1], threshold, now)
+            one.update(measured.iter().sum(), threshold, now)
         });
     }
 
@@ -236,6 +278,7 @@ impl HotKeys {
             database: one.database,
             reads_per_second: one.rates[0],
             writes_per_second: one.rates[1],
+            load: one.rate(),
         })
     }
 }
@@ -247,14 +290,14 @@ fn hash_of(key: &Key<'_>) -> u64 {
 
 impl Candidate {
     fn rate(&self) -> u64 {
-        self.rates[0] + self.rates[1]
+        self.rates.iter().sum()
     }
 
-    fn measure(&mut self, measured: [u64; 2]) {
+    fn measure(&mut self, measured: [u64; 3]) {
         let smooth = |rate: u64, now: u64| (rate * (SMOOTHING - 1) + now) / SMOOTHING;
         self.rates = match self.measurements {
             0 => measured,
-            _ => [0, 1].map(|how: usize| smooth(self.rates[how], measured[how])),
+            _ => std::array::from_fn(|how| smooth(self.rates[how], measured[how])),
         };
         self.measurements = self.measurements.saturating_add(1);
     }

@@ -24,12 +24,12 @@ impl Sketch {
         clippy::cast_possible_truncation,
         reason = "some of the bits are wanted"
     )]
-    pub(super) fn add(&mut self, hash: u64) -> u16 {
+    pub(super) fn add(&mut self, hash: u64, times: u16) -> u16 {
         let mut least = u16::MAX;
         for (row, counts) in self.counts.iter_mut().enumerate() {
             // Each row uses other bits of the hash, and none that all keys of a shard have in common.
             let place = usize::from((hash >> (12 + 20 * row)) as u16) % WIDTH;
-            counts[place] = counts[place].saturating_add(1);
+            counts[place] = counts[place].saturating_add(times);
             least = least.min(counts[place]);
         }
         least
@@ -60,13 +60,13 @@ mod tests {
         let mut above = 0;
         for round in 1..=4 {
             for number in 0..1_000 {
-                let estimate = sketch.add(hash(number));
+                let estimate = sketch.add(hash(number), 1);
                 assert!(estimate >= round);
                 above += u32::from(estimate > round);
             }
         }
         assert!(above < 4_000 / 8, "{above} of 4000 are too high");
         sketch.halve();
-        assert!(sketch.add(hash(1)) >= 3);
+        assert!(sketch.add(hash(1), 1) >= 3);
     }
 }

@@ -193,11 +193,11 @@ fn what_copies_answer_keeps_a_key_hot() {
     let key = Key::new(&[0; 8], 0, HASHER.hash(&[0; 8]));
     let mut stream = Stream::new(1_000);
     stream.run(3_000, 5_000, |_| (Use::Read, 0));
-    assert!(stream.keys.is_worth_copies(&key, 0));
+    assert_eq!(stream.keys.worth_copies().count(), 1);
     // From now on one read in a hundred reaches this node, and reports the other 99.
     for _ in 0..100 {
         for _ in 0..5 {
-            stream.keys.is_worth_copies(&key, 99);
+            stream.keys.note_many(Use::Read, &key, 99);
         }
         stream.run(TICK_MS, 50, |_| (Use::Read, 0));
     }
@@ -206,24 +206,47 @@ fn what_copies_answer_keeps_a_key_hot() {
     assert!((4_500..5_500).contains(&rate), "{rate} reads/s");
     // Without these reports the key cools down.
     stream.run(COOL_MS + 2_000, 50, |_| (Use::Read, 0));
-    assert!(!stream.keys.is_worth_copies(&key, 0));
+    assert_eq!(stream.keys.worth_copies().count(), 0);
 }
 
 #[test]
-fn a_key_that_is_written_as_often_as_read_is_not_worth_copies() {
-    let key = Key::new(&[0; 8], 0, HASHER.hash(&[0; 8]));
-    for (writes_percent, is_worth) in [(0, true), (10, true), (30, false), (50, false)] {
-        let mut stream = Stream::new(1_000);
-        stream.run(4_000, 10_000, |random| {
-            let is_write = random % 100 < writes_percent;
-            (if is_write { Use::Write } else { Use::Read }, 0)
+fn a_key_that_is_written_often_is_not_worth_copies() {
+    for (rate, writes_per_mille, count) in [
+        (10_000, 0, 1),
+        (10_000, 1, 1),
+        (10_000, 20, 0),
+        (100, 300, 0),
+    ] {
+        let mut stream = Stream::new(50);
+        stream.run(4_000, rate, |random| {
+            (
+                if random % 1_000 < writes_per_mille {
+                    Use::Write
+                } else {
+                    Use::Read
+                },
+                0,
+            )
         });
         assert_eq!(stream.hot().len(), 1);
         assert_eq!(
-            stream.keys.is_worth_copies(&key, 0),
-            is_worth,
-            "{writes_percent} %"
+            stream.keys.worth_copies().count(),
+            count,
+            "{writes_per_mille}"
         );
+    }
+}
+
+#[test]
+fn few_long_replies_make_a_key_hot() {
+    let key = Key::new(&[0; 8], 0, HASHER.hash(&[0; 8]));
+    for (bytes, count) in [(1 << 20, 1), (100_000, 0)] {
+        let mut stream = Stream::new(1_000);
+        for _ in 0..50 {
+            (0..3).for_each(|_| stream.keys.note_bytes(&key, bytes));
+            stream.run(TICK_MS, 30, |_| (Use::Read, 0));
+        }
+        assert_eq!(stream.keys.worth_copies().count(), count, "{bytes}");
     }
 }
 
@@ -244,8 +267,6 @@ fn the_same_key_in_another_database_is_another() {
     }
     let found: Vec<_> = stream.keys.hot().map(|one| one.database).collect();
     assert_eq!(found, [Database(1)]);
-    assert!(stream.keys.is_worth_copies(&hot, 0));
-    assert!(!stream.keys.is_worth_copies(&key, 0));
 }
 
 #[test]

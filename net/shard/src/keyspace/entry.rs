@@ -13,6 +13,7 @@ use fulmar_engine::{Attributes, Collection, CollectionType, Expiry, Item, ItemVa
 use fulmar_protocol::CommandError;
 
 use super::{KeyList, failure};
+use crate::hot_keys::Use;
 use crate::survey::Touch;
 use crate::value_sink::{LONG_REPLY_BYTES, SHORT_VALUE_BYTES};
 use crate::{
@@ -95,8 +96,9 @@ impl<'s, 'k> Entry<'s, 'k> {
         Some(Value::of(&self.shard.cache.peek(&self.key, self.now.time)?))
     }
 
-    /// Peeks whether it exists, but a miss is an event.
-    pub fn look_up(&self) -> bool {
+    /// Peeks whether it exists, but a miss is an event, and it counts towards a hot key.
+    pub fn look_up(&mut self) -> bool {
+        self.shard.hot_keys.note(Use::Read, &self.key);
         let exists = self.exists();
         if !exists {
             self.report(KeyEvent::KeyMiss);
@@ -246,6 +248,15 @@ impl<'s, 'k> Entry<'s, 'k> {
         self.shard.report(event, &self.key);
     }
 
+    /// Makes its last write stand for so many more, in events and statistics.
+    pub fn repeat_write(&mut self, event: KeyEvent, count: usize) {
+        (0..count).for_each(|_| self.report(event));
+        self.shard.changes_count += count as u64;
+        self.shard
+            .hot_keys
+            .note_many(Use::Write, &self.key, count as u64);
+    }
+
     /// How recently it was used, if it was [backdated](Self::backdate) in the last seconds.
     pub fn recency(&self) -> Option<fulmar_engine::Recency> {
         self.shard.cache.recency(&self.key, self.now.time)
@@ -339,6 +350,9 @@ impl<'s, 'k> Entry<'s, 'k> {
         let is_long = range.len() >= LEASED_BYTES_MIN
             || range.len() >= SHORT_VALUE_BYTES && reply.written().len() >= self.copied_bytes_max();
         let bytes = reply.memory_for(range.len(), 1);
+        self.shard
+            .hot_keys
+            .note_bytes(&self.key, range.len() as u64);
         if is_long
             && bytes < usize::MAX
             && reply.takes_leases()
@@ -496,7 +510,10 @@ impl<'s, 'k> Entry<'s, 'k> {
         (self.shard.survey).note(touch, &self.key, &self.shard.cache, self.now.time);
         match exists {
             true => self.shard.note_read(&self.key),
-            false => self.report(KeyEvent::KeyMiss),
+            false => {
+                self.shard.hot_keys.note(Use::Read, &self.key);
+                self.report(KeyEvent::KeyMiss);
+            }
         }
         exists
     }

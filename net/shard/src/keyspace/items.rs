@@ -156,6 +156,6 @@ impl Entry<'_, '_> {
     /// Counts the outcome of a command of memcached.
     #[inline]
     pub fn count(&mut self, counter: MemcachedCounter) {
-        self.shard.memcached_counts.add(counter);
+        self.shard.memcached_counts.add(counter, 1);
     }
 }

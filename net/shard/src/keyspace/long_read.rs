@@ -64,6 +64,7 @@ impl Keyspace<'_> {
         // Without that memory, each part is sent before the next is read.
         let _ = self.reserve_for(key, bytes, Purpose::ReplyInSteps);
         let (shard, placed) = self.shards.locate(key);
+        shard.note_long_reply(&placed, bytes);
         let read = LongRead {
             key: (placed.database(), key.into()),
             long_read: shard.cache.long_read_begin(&placed, ranks, self.now.time),

@@ -263,7 +263,7 @@ impl Keyspace<'_> {
         self.shards
             .at(0)
             .memcached_counts
-            .add(MemcachedCounter::CmdFlush);
+            .add(MemcachedCounter::CmdFlush, 1);
         for index in 0..self.shards.count() {
             let shard = self.shards.at(index);
             shard.delayed_flush.ask((!is_now).then_some(time), now);

@@ -47,7 +47,8 @@ impl Shard {
             && self.reservations.owner(range.index()).is_none()
             && !self.consumers.locks.has_range(range)
             && !self.batch_awaits_room(now)
-            && !is_held_back(range);
+            && !is_held_back(range)
+            && self.revoke_leases(crate::Written::Range(range.index()), now.time);
         let last_seq = |shard: &Self| {
             shard
                 .replication()

@@ -136,6 +136,15 @@ impl Survey {
         state.gaps = (gap, gap);
     }
 
+    /// Counts many reads of one key for its pattern.
+    pub(crate) fn note_reads(&mut self, key: &Key<'_>, count: u64, are_hits: bool) {
+        if let (Some(state), Ok(count @ 1..)) = (&mut self.state, u32::try_from(count)) {
+            let figures = &mut state.patterns.find(key.bytes(), false).traffic;
+            figures[Figure::Reads as usize] += f64::from(count);
+            figures[Figure::Hits as usize] += f64::from(count * u32::from(are_hits));
+        }
+    }
+
     /// A key's item takes so many bytes now, without having been used.
     pub(crate) fn note_resized(&mut self, key: &Key<'_>, bytes: usize) {
         if curve::place_of(key.hash()) < self.threshold {

@@ -143,6 +143,7 @@ impl Generator<'_> {
                 "notify-keyspace-events",
             ],
             "size" => &["10%", "2mb"],
+            "deltas" => &["\x01\0\0\0", "\x02\0\0\0\x05\0\0\0", "x"],
             "policy" => &["lru", "noeviction"],
             "setting" => &["0", "2", "KEA"],
             _ => panic!("no values are known for an argument named {name}"),

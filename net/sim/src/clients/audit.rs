@@ -13,7 +13,6 @@ pub(super) async fn look_for_refused_writes(client: &mut Client) -> Option<()> {
         Vec::new(),
     );
     for machine in (0..REFERENCE).filter(|_| !keys.is_empty()) {
-        // At this port nothing is answered from a hot copy.
         if let Some(mut connection) = client.connect_to(machine, Port::ClusterClient) {
             let reads: Vec<_> = keys
                 .iter()

@@ -13,6 +13,8 @@ use crate::plan::{Compression, REPLICA_LAG_MS_MAX, pick};
 
 /// The keys that each client writes.
 const KEYS_COUNT: usize = 5;
+/// They are read so much more often than written that they get copies.
+const HOT_KEYS: [&str; 3] = ["key:hot:0", "key:hot:1", "key:hot:2"];
 /// Beyond the first length a value is a chain, is streamed, and is replicated in parts.
 const LONG_BYTES: [usize; 3] = [5_000, 20_000, 90_000];
 /// How far a replica may be behind without faults.
@@ -42,8 +44,30 @@ struct Step {
     has_elements: bool,
 }
 
+impl From<(Command, Access)> for Step {
+    fn from((command, access): (Command, Access)) -> Self {
+        Self {
+            commands: vec![command],
+            accesses: vec![access],
+            has_elements: false,
+        }
+    }
+}
+
+/// Which steps a client takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Usual,
+    /// It mostly reads [`HOT_KEYS`], and is their one writer.
+    HotWriter,
+    HotReader,
+    /// Its increments follow each other, and so are combined.
+    HotCounter,
+}
+
 /// What a session's steps are made of.
 struct Session {
+    role: Role,
     own: Vec<String>,
     counter: String,
     /// The digest of [`SET_SCRIPT`], if the node has loaded it.
@@ -59,6 +83,7 @@ impl Session {
         own.iter()
             .for_each(|key| client.checkers().history.add_key(key));
         Self {
+            role: Role::Usual,
             own,
             counter: format!("counter:{}", client.index),
             digest: None,
@@ -88,6 +113,25 @@ pub(super) async fn through_any_node(client: &mut Client, port: Port) -> Option<
     };
     while client.pause().await {
         round(client, &mut connection, &session, (&session.own, others)).await?;
+    }
+    Some(())
+}
+
+pub(super) async fn hot(client: &mut Client, role: Role, port: Port) -> Option<()> {
+    let (mut session, mut connection) = (
+        Session {
+            role,
+            ..Session::new(client)
+        },
+        client.connect(port)?,
+    );
+    let hot = HOT_KEYS.map(String::from);
+    hot.iter()
+        .for_each(|key| client.checkers().history.add_key(key));
+    // One cold key stays for its MGETs.
+    session.own.splice(1.., hot.clone());
+    while client.pause().await {
+        round(client, &mut connection, &session, (&session.own, &hot)).await?;
     }
     Some(())
 }
@@ -196,30 +240,22 @@ fn next_step(
         own,
         others,
     };
+    match session.role {
+        Role::Usual => {}
+        Role::HotWriter if maker.client.one_in(12) => {}
+        Role::HotCounter => return maker.increment().into(),
+        _ if connection.speaks_resp() && maker.client.one_in(4) => return maker.many_reads(),
+        _ => {
+            let key = pick(&mut maker.client.rng, others);
+            return maker.get(&key).into();
+        }
+    }
     let forms_count = if connection.speaks_resp() { 20 } else { 8 };
     match maker.client.rng.u8(..forms_count) {
-        0..15 => {
-            let (command, access) = maker.single();
-            Step {
-                commands: vec![command],
-                accesses: vec![access],
-                has_elements: false,
-            }
-        }
+        0..15 => maker.single().into(),
         15 => maker.many_writes(),
         16 => maker.many_reads(),
-        17 if connection.port == Port::Resp => {
-            maker.client.checkers().counters.begin(&session.counter);
-            let accesses = vec![Access::Increment(
-                session.counter.clone(),
-                maker.client.now(),
-            )];
-            Step {
-                commands: vec![command!["INCR", session.counter]],
-                accesses,
-                has_elements: false,
-            }
-        }
+        17 if connection.port == Port::Resp => maker.increment().into(),
         _ => maker.transaction(),
     }
 }
@@ -295,17 +331,19 @@ impl StepMaker<'_> {
         }
     }
 
-    /// A GET, which a hot copy may answer.
     fn get(&mut self, key: &str) -> (Command, Access) {
-        let may_use_copy = self.connection.port != Port::ClusterClient;
-        let stale_us =
-            u64::from(may_use_copy) * u64::from(self.client.scene.setup.hot_copy_ms) * MS;
         (
             command!["GET", key],
-            Access::Read(Read {
-                stale_us,
-                ..begin_read(self.client, self.connection, key)
-            }),
+            Access::Read(begin_read(self.client, self.connection, key)),
+        )
+    }
+
+    fn increment(&mut self) -> (Command, Access) {
+        let counter = &self.session.counter;
+        self.client.checkers().counters.begin(counter);
+        (
+            command!["INCR", counter],
+            Access::Increment(counter.clone(), self.client.now()),
         )
     }
 

@@ -44,6 +44,7 @@ use fastrand::Rng;
 use fulmar_node::Port;
 
 pub(crate) use self::connection::{Connection, describe};
+pub(crate) use self::keys::Role;
 pub(crate) use self::operator::Order;
 pub(crate) use self::reply::{Failure, Reply};
 pub(crate) use self::scene::Scene;
@@ -90,6 +91,8 @@ pub(crate) enum Workload {
     KeysByHttp,
     /// The same in memcached's protocol.
     KeysByMemcached,
+    /// The same for a few hot keys.
+    Hot(Role, Port),
     /// Computes a key when the guard says so.
     Guard,
     /// Deletes its keys by a pattern.
@@ -224,6 +227,7 @@ impl Workload {
             Self::Keys => keys::through_any_node(client, Port::Resp).await,
             Self::KeysByHttp => keys::through_any_node(client, Port::Http).await,
             Self::KeysByMemcached => keys::through_any_node(client, Port::Memcached).await,
+            Self::Hot(role, port) => keys::hot(client, role, port).await,
             Self::Matching => matching::write_and_delete(client).await,
             Self::Invalidator => invalidations::invalidate_one(client).await,
             Self::Guard => guard::read_or_compute(client).await,

@@ -9,18 +9,18 @@ use std::fmt;
 use fastrand::Rng;
 use fulmar_cluster::Layout;
 use fulmar_engine::Eviction;
-use fulmar_node::{Dispatch, Minority};
+use fulmar_node::{Dispatch, Minority, Port};
 use fulmar_shard::Bug;
 
 pub(crate) use self::crowd::CROWD_PER_CORE;
 pub(crate) use self::faults::{Fault, FaultKind};
 pub use self::shrink::shrink;
 use crate::checkers::invalidations::CACHED_COUNT;
-use crate::clients::Workload;
+use crate::clients::{Role, Workload};
 use fulmar_cluster::coordinator::timing::LOADING_WAIT_MS;
 
 /// The bugs that this simulator must find. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
-pub const BUGS: [(Bug, &str); 35] = [
+pub const BUGS: [(Bug, &str); 37] = [
     (Bug::WritesIntoOpenCut, "Transfers"),
     (Bug::WaitsForQuorumForEver, ""),
     (Bug::WaitsAddUp, ""),
@@ -52,6 +52,8 @@ pub const BUGS: [(Bug, &str); 35] = [
     (Bug::IgnoresMinimums, "Filler"),
     (Bug::ForgetsInvalidations, "Partition"),
     (Bug::ForgetsAges, "eviction: Lru, tenant_policy: None"),
+    (Bug::IgnoresLeaseHolders, "HotWriter"),
+    (Bug::CopyOvertakes, "HotWriter"),
     (Bug::ReservesNoShards, "Crowd"),
     (Bug::IgnoresIntents, "Crowd"),
     (Bug::IgnoresLateCopies, "loads_after_crash: true"),
@@ -64,6 +66,16 @@ pub const BUGS: [(Bug, &str); 35] = [
 /// `--drain-timeout` and `--max-replica-lag-ms`.
 pub(crate) const DRAIN_MS_MAX: u64 = 10_000;
 pub(crate) const REPLICA_LAG_MS_MAX: u32 = 250;
+
+/// With their longest pauses.
+const HOT_CLIENTS: [(Role, Port, u64); 6] = [
+    (Role::HotWriter, Port::Resp, 50),
+    (Role::HotReader, Port::Resp, 20),
+    (Role::HotReader, Port::Resp, 20),
+    (Role::HotReader, Port::Http, 50),
+    (Role::HotReader, Port::Memcached, 50),
+    (Role::HotCounter, Port::Resp, 50),
+];
 
 /// Several, since some wait at nodes that are cut off.
 const INVALIDATORS_COUNT: usize = 4;
@@ -238,6 +250,13 @@ impl Plan {
                 workload: Workload::Groups,
                 seed: rng.u64(..),
                 pause_ms: 100,
+            }));
+        }
+        if setup.hot_copy_ms > 0 && !setup.is_unruly && !setup.is_upgraded {
+            clients.extend(HOT_CLIENTS.map(|(role, port, pause_ms)| Client {
+                workload: Workload::Hot(role, port),
+                seed: rng.u64(..),
+                pause_ms,
             }));
         }
         let duration_ms = last_ms.map_or(3_000, |ms| ms + 1_500);

@@ -136,12 +136,24 @@ fn set_new(call: &mut Call<'_>) -> Replied {
 }
 
 fn increment(call: &mut Call<'_>) -> Replied {
-    let (name, delta) = (call.args[2], integer(call.args[3])?);
-    let sum = edit_field(call, KeyEvent::HIncrBy, |edit| {
+    let delta = integer(call.args[3])?;
+    let sum = add_to_field(call, |_| Ok(delta))?;
+    call.reply_integer(sum)
+}
+
+/// Adds what `delta_for` chooses by the field's value, and returns the sum.
+pub(crate) fn add_to_field(
+    call: &mut Call<'_>,
+    delta_for: impl FnOnce(i64) -> Parsed<i64>,
+) -> Parsed<i64> {
+    let name = call.args[2];
+    edit_field(call, KeyEvent::HIncrBy, |edit| {
         let field = edit.view().get(name);
         let old = field.map_or(Some(0), |old| parse_i64(old.value.as_slice()?));
         let old = old.ok_or(CommandError::Other("hash value is not an integer"))?;
-        let sum = (old.checked_add(delta)).ok_or(CommandError::IncrementOverflow)?;
+        let sum = old
+            .checked_add(delta_for(old)?)
+            .ok_or(CommandError::IncrementOverflow)?;
         edit.put_until(
             name,
             itoa::Buffer::new().format(sum).as_bytes(),
@@ -149,8 +161,7 @@ fn increment(call: &mut Call<'_>) -> Replied {
         )?;
         edit.count_as_write();
         Ok(sum)
-    })?;
-    call.reply_integer(sum)
+    })
 }
 
 fn increment_float(call: &mut Call<'_>) -> Replied {

@@ -7,7 +7,7 @@ use fulmar_commands::table::{
     CommandId, CommandSpec, Flags, Handler, Scope, lookup, reply_command, reply_help,
 };
 use fulmar_commands::{execute, listed_pattern};
-use fulmar_engine::Key;
+use fulmar_engine::{Key, Time};
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_protocol::{CommandError, ReplySink};
@@ -22,6 +22,7 @@ use crate::cluster::map::endpoint::Endpoint;
 use crate::cluster::view::Owner;
 use crate::dispatch::fiber::Fiber;
 use crate::dispatch::held_shards::{HeldShards, serves};
+use crate::dispatch::leases::for_each_written;
 use crate::dispatch::room::{bytes_of, stores};
 use crate::host::Clocks;
 use crate::report::collect::report;
@@ -53,7 +54,7 @@ pub(super) struct Caller<'a, 't, 'n> {
 /// Why a script's command is not executed.
 enum Stop {
     Refuse(CommandError),
-    /// For a shard, for the disk, for room, or for its own end.
+    /// For a shard, for the disk, for room, for the holders of copies, or for its own end.
     Wait,
 }
 
@@ -214,6 +215,11 @@ impl Caller<'_, '_, '_> {
             None => self.require_all(spec, args)?,
         }
         let (command, key) = ((spec, args), only.as_ref().map(|(_, key)| key));
+        let may_be_leased =
+            only.is_none_or(|(shard, key)| self.shards.tokens.shard(shard).may_have_lease(&key));
+        if may_be_leased && spec.is_write() && !self.revoke_leases(spec, args) {
+            return Err(Stop::Wait);
+        }
         if stores(&command)
             && !self
                 .memory
@@ -279,6 +285,26 @@ impl Caller<'_, '_, '_> {
             }
             command => Ok(answer(&command, &*process.host, reply)?),
         }
+    }
+
+    /// False while other nodes have copies of keys that the script has not declared.
+    #[inline(never)]
+    fn revoke_leases(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
+        let host = self.shards.scripts.host;
+        for_each_written(
+            (spec, args),
+            &self.shards.placement,
+            self.shards.tokens,
+            |shard, written| {
+                // The script's own time stands still.
+                let now = Time(host.boot_ms());
+                let is_free = shard.revoke_leases(written, now);
+                if !is_free {
+                    shard.keep_leases_local(written, now);
+                }
+                is_free
+            },
+        )
     }
 
     /// Executes a command on data. False if this node may not serve its keys.

@@ -236,7 +236,9 @@ impl Forwards {
             {
                 return self.ask_next(doubt, now);
             }
-            Some(Token::Bulk(reply)) => self.leave(&doubt.write, Reply::Bytes(reply.to_vec())),
+            Some(Token::Bulk(reply)) => {
+                self.leave(&doubt.write, Reply::Bytes(doubt.write.own_reply(reply)));
+            }
             _ => self.fail(&doubt.write, Failure::Unknown),
         }
         self.fail_overtaken_by(&doubt.write);

@@ -33,25 +33,6 @@ fn forward(part: usize, is_idempotent: bool) -> Box<Forward> {
     ))
 }
 
-#[test]
-fn only_a_read_by_the_owner_may_be_kept() {
-    let mut forward = forward(0, true);
-    for (id, is_keepable, may_write) in [
-        (CommandId::named("get"), true, false),
-        (CommandId::named("mget"), false, false),
-        (CommandId::named("set"), false, true),
-        (CommandId::named("flushall"), false, true),
-        (CommandId::named("exec"), false, true),
-    ] {
-        forward.id = Some(id);
-        forward.may_read_replica = false;
-        assert_eq!(forward.is_keepable(), is_keepable, "{id:?}");
-        assert_eq!(forward.may_write(), may_write, "{id:?}");
-        forward.may_read_replica = true;
-        assert!(!forward.is_keepable());
-    }
-}
-
 fn insert(forwards: &mut Forwards, forward: Box<Forward>) -> RequestId {
     forwards.enter(&forward);
     put(forwards, forward, 5)

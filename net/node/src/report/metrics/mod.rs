@@ -48,7 +48,7 @@ type Level<L> = Family<L, Gauge<u64, AtomicU64>>;
 type Read = fn(&CoreHandle, &Stats) -> u64;
 
 /// Counters. The text format appends `_total`.
-const TOTALS: [(&str, &str, Read); 24] = [
+const TOTALS: [(&str, &str, Read); 26] = [
     (
         "turns",
         "Iterations of the core's event loop",
@@ -94,6 +94,18 @@ const TOTALS: [(&str, &str, Read); 24] = [
         "split_commands",
         "Commands and transactions that were executed shard by shard",
         |handle, _| count(handle, |c| &c.split_commands),
+    ),
+    (
+        "own_hot_copy_reads",
+        "Reads of this node's hot keys that were answered without their shards",
+        |handle, _| count(handle, |c| &c.own_copy_reads),
+    ),
+    (
+        "combined_increments",
+        "Increments of hot counters that were forwarded or executed together with others",
+        |handle, _| {
+            count(handle, |c| &c.combined_in_batches) + count(handle, |c| &c.forwards_combined)
+        },
     ),
     (
         "messages",

@@ -13,6 +13,7 @@ use fulmar_protocol::resp::Encoder;
 use fulmar_shard::{Bug, Outcome};
 use fulmar_shard::{Database, Databases};
 
+use super::retry::Retry;
 use super::watching::{Guards, Sequel};
 use crate::cluster::route::ClusterRoute;
 use crate::dispatch::fanout::Subcommand;
@@ -21,6 +22,7 @@ use crate::forward::forwards::{Reply, Target};
 use crate::forward::gather::SELECT;
 use crate::forward::gather::{Gather, Next, Piece};
 use crate::request::admit::permit_queued;
+use crate::request::hot_reads::CopiedKeys;
 use crate::request::{Client, Context, Job, Request, RunningJob, Stage};
 use crate::wire::form::ReplyForm;
 use crate::wire::pending::Pending;
@@ -35,6 +37,8 @@ struct Gathering {
     sequel: Option<Sequel>,
     /// The database that its queue selects, perhaps at another node.
     selected: Option<Database>,
+    /// The whole MGET, if copies have some of its keys.
+    copied: Option<(Pending, CopiedKeys)>,
 }
 
 impl Job for Gathering {
@@ -59,6 +63,14 @@ impl Job for Gathering {
             client.state.database = database;
             client.registration.publish_client(&client.state);
         }
+        if let Some((args, _)) = self
+            .copied
+            .take_if(|(_, copied)| !copied.are_valid(context))
+        {
+            client.aborts_count += 1;
+            client.begin(Retry::new(CommandId::MGET.spec(), args, Event::Turn), form);
+            return Ok(());
+        }
         if is_watch {
             context
                 .dispatcher
@@ -67,6 +79,10 @@ impl Job for Gathering {
             context
                 .dispatcher
                 .count(self.gather.id(), Outcome::of(&reply));
+        }
+        if let (Some((_, copied)), [b'*', ..]) = (&self.copied, &reply[..]) {
+            copied.reply(reply, form, context);
+            return Ok(());
         }
         let (replies, budget) = (
             context.output.replies(),
@@ -86,7 +102,12 @@ impl Job for Gathering {
     }
 
     fn heap_bytes(&self) -> usize {
-        self.gather.heap_bytes() + self.sequel.as_ref().map_or(0, Sequel::heap_bytes)
+        self.gather.heap_bytes()
+            + self.sequel.as_ref().map_or(0, Sequel::heap_bytes)
+            + self
+                .copied
+                .as_ref()
+                .map_or(0, |(args, _)| args.heap_bytes())
     }
 
     fn stage(&self) -> Stage {
@@ -281,6 +302,33 @@ impl Client {
                 own: None,
                 sequel,
                 selected,
+                copied: None,
+            }),
+            request.form,
+        );
+        Ok(())
+    }
+
+    /// The same for an MGET of which only `others` must be asked.
+    pub(in crate::request) fn gather_beside_copies(
+        &mut self,
+        request: &Request<'_, '_>,
+        others: Pending,
+        copied: CopiedKeys,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        context.require_no_pending()?;
+        let mut gather = context.new_gather(false);
+        gather.add(request.spec, others);
+        let copied = Some((Pending::of(request.argv.args), copied));
+        self.has_used_links = true;
+        self.begin(
+            Box::new(Gathering {
+                gather,
+                own: None,
+                sequel: None,
+                selected: None,
+                copied,
             }),
             request.form,
         );

@@ -53,7 +53,7 @@ impl Job for Retry {
         self.deadline.take_if(|_| {
             matches!(
                 event,
-                Event::Step | Event::Replicas | Event::Lock | Event::Disk
+                Event::Step | Event::Replicas | Event::Lock | Event::Disk | Event::Holders
             )
         });
         let deadline = || context.waits_since().plus_ms(FORWARD_MS_MAX);

@@ -14,7 +14,7 @@ use fulmar_protocol::node::{
 };
 use fulmar_protocol::resp::{RespVersion, Slices};
 use fulmar_shard::Database;
-use fulmar_shard::{Bug, Input};
+use fulmar_shard::{Bug, CopyReads, Input};
 
 use super::deferred::{DeferredCommand, State, ranges_of};
 use super::{InboundNodeSession, Phase};
@@ -23,7 +23,6 @@ use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::dispatch::waits::Wake;
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::forward::frames::{Assembly, Refusal, command_bytes_max};
-use crate::forward::hot_copies::may_be_copied;
 use crate::forward::node_request::NodeRequest;
 use crate::forward::remote_nodes::TURN_GAP_MS_MAX;
 use crate::forward::transaction_codec::decode_transaction;
@@ -34,7 +33,7 @@ use crate::request::jobs::{acks, news, scan};
 use crate::request::{Client, Context, Origin, Request, Stage};
 use crate::session::stop::{Stop, stop_for};
 use crate::shards::contenders::Contender;
-use crate::wire::form::{Keep, ReplyRoom, with_sink};
+use crate::wire::form::{ReplyRoom, with_sink};
 use crate::wire::translate::append_reply;
 
 /// The most commands that can arrive in several frames at the same time.
@@ -56,23 +55,12 @@ pub(super) struct ForwardedCommand {
 
 impl ForwardedCommand {
     fn form(&self) -> crate::wire::form::ReplyForm {
-        self.form_with(Keep::No)
-    }
-
-    /// The form of a reply that the other node may reuse, if it asks for that and the key is hot.
-    fn keepable_form(&self) -> crate::wire::form::ReplyForm {
-        let copy_reads = self.head.copy_reads;
-        self.form_with(copy_reads.map_or(Keep::No, |copy_reads| Keep::Asked { copy_reads }))
-    }
-
-    fn form_with(&self, keep: Keep) -> crate::wire::form::ReplyForm {
         crate::wire::form::ReplyForm::Node {
             request: self.request,
             version: match self.head.options.form {
                 ReplyForm::Resp2 => RespVersion::Resp2,
                 ReplyForm::Resp3 => RespVersion::Resp3,
             },
-            keep,
             room: self.room,
         }
     }
@@ -380,8 +368,8 @@ impl InboundNodeSession {
                 context.dispatcher.wait(Wake::Keys, context.id);
                 return Ok(Some(State::Waiting));
             }
-            Err(Halt::Wait(Event::Disk)) => {
-                context.dispatcher.wait_for_disk(context.id);
+            Err(Halt::Wait(event @ (Event::Disk | Event::Holders))) => {
+                stop_for(event, context);
                 return Ok(Some(State::Waiting));
             }
             Err(Halt::Wait(_)) => return Ok(Some(State::Waiting)),
@@ -469,8 +457,66 @@ impl InboundNodeSession {
                     .limit_keys(keys_max.unwrap_or(usize::MAX));
                 self.run_blocking(ticket, forwarded, args, context)
             }
+            NodeRequest::HotKeys { ms, keys } => {
+                context.dispatcher.handle_offer(ms, keys);
+                with_sink(forwarded.form(), context.output.replies(), |sink| sink.ok());
+                Ok(())
+            }
+            NodeRequest::Lease {
+                database,
+                key,
+                reads_count: count,
+                reads_bytes: bytes,
+            } => self.grant_lease(
+                (database, key),
+                &CopyReads {
+                    count,
+                    bytes,
+                    ..CopyReads::default()
+                },
+                forwarded,
+                context,
+            ),
+            NodeRequest::Revoke { range } => {
+                context
+                    .dispatcher
+                    .process()
+                    .hot_board
+                    .revoke(range, context.dispatcher.now().time);
+                with_sink(forwarded.form(), context.output.replies(), |sink| sink.ok());
+                Ok(())
+            }
             NodeRequest::Command(args) => self.run_command(forwarded, args, context),
         }
+    }
+
+    fn grant_lease(
+        &self,
+        (database, name): (u8, &[u8]),
+        reads: &CopyReads,
+        forwarded: &ForwardedCommand,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (shard, key) = context.dispatcher.placement().place(name);
+        let is_possible = database < context.dispatcher.process().databases().count
+            && !context.tokens.is_held_long(shard);
+        let (Phase::Open(holder), true) = (&self.phase, is_possible) else {
+            with_sink(forwarded.form(), context.output.replies(), |sink| {
+                sink.null();
+            });
+            return Ok(());
+        };
+        context.take_patiently(&shard.into())?;
+        with_sink(forwarded.form(), context.output.replies(), |sink| {
+            context.dispatcher.grant_lease(
+                holder.node,
+                (shard, &key.in_database(Database(database))),
+                reads,
+                context.tokens,
+                sink,
+            );
+        });
+        Ok(())
     }
 
     fn run_blocking(
@@ -612,13 +658,6 @@ impl InboundNodeSession {
                 epoch: context.dispatcher.epoch(),
                 is_local: true,
             };
-        }
-        // Without a quorum the value could be outdated by any amount of time.
-        if may_be_copied(spec.id, args.len())
-            && !options.may_read_replica
-            && serving(context) == Serving::Everything
-        {
-            request.form = forwarded.keepable_form();
         }
         self.client.stand_in(origin, options.may_read_replica, user);
         (self.client.state.write_id, self.client.state.database) = (write_id, database);
