@@ -4,7 +4,7 @@ const LINE_BYTES: usize = 64;
 /// How far a reader or a writer looks ahead. A processor drops prefetches if too many are under way.
 const AHEAD_BYTES: usize = 8 * LINE_BYTES;
 
-/// What is about to happen to memory that another core has used last.
+/// What is about to happen to memory that is not in this core's cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
     /// It is read.
@@ -17,7 +17,13 @@ impl Intent {
     /// Starts to get the first lines from an address on.
     #[inline]
     pub fn begin<T>(self, start: *const T) {
-        (0..AHEAD_BYTES)
+        self.get(start, AHEAD_BYTES);
+    }
+
+    /// Starts to get so many bytes.
+    #[inline]
+    pub fn get<T>(self, start: *const T, bytes: usize) {
+        (0..bytes)
             .step_by(LINE_BYTES)
             .for_each(|at| self.line(start.cast::<u8>().wrapping_add(at)));
     }

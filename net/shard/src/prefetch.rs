@@ -2,11 +2,17 @@
 //! first command is executed, so that their waits for memory overlap.
 
 use arrayvec::ArrayVec;
-use fulmar_cluster::ShardIndex;
-use fulmar_engine::{Database, Key};
+use fulmar_cluster::replication::Replication;
+use fulmar_cluster::{Range, ShardIndex};
+use fulmar_engine::{Database, Intent, Key};
+
+use crate::Shard;
 
 /// The most keys loaded at a time. More would push each other out of the first-level cache.
 pub const PREFETCH_KEYS_MAX: usize = 16;
+
+/// What a command or an entry of the log uses of its range's state.
+const RANGE_STATE_BYTES: usize = 192;
 
 /// Up to [`PREFETCH_KEYS_MAX`] keys, each with its shard.
 #[derive(Default)]
@@ -53,10 +59,31 @@ impl<'k> PrefetchBatch<'k> {
 
     /// The keys of one shard.
     #[inline]
-    pub fn of(&self, shard: ShardIndex) -> impl Iterator<Item = &Key<'k>> {
+    pub fn of(&self, shard: ShardIndex) -> impl Iterator<Item = &Key<'k>> + Clone {
         self.0
             .iter()
             .filter(move |(of, _)| *of == shard)
             .map(|(_, key)| key)
+    }
+}
+
+impl Shard {
+    /// Starts to load what commands on these keys will need.
+    #[inline]
+    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k Key<'k>> + Clone) {
+        if let Some(replication) = self.replication() {
+            keys.clone()
+                .for_each(|key| prefetch_range(key, replication));
+        }
+        self.cache.prefetch(keys);
+    }
+}
+
+#[inline]
+pub(crate) fn prefetch_range(key: &Key<'_>, replication: &Replication) {
+    if let Some(address) =
+        Range::from_index(key.plain_range()).and_then(|range| replication.address_of(range))
+    {
+        Intent::Read.get(address, RANGE_STATE_BYTES);
     }
 }

@@ -409,6 +409,26 @@ pub fn decode_entry(
     Ok(())
 }
 
+/// Passes an entry, to prefetch for it. Returns its range and key, if it is a usual one with a key.
+///
+/// # Errors
+/// Some of those of [`decode_entry`].
+#[inline]
+pub fn pass_entry<'a>(input: &mut &'a [u8]) -> Result<Option<(Range, &'a [u8])>, ReplicationError> {
+    let Some((&[kind @ (SET | DELETE | TOUCH | REACHED), low, high, ..], rest)) =
+        input.split_first_chunk::<19>()
+    else {
+        return decode_entry(input, &mut |_: &Entry<'_>| {}).map(|()| None);
+    };
+    *input = rest;
+    let key = (kind != REACHED).then(|| decode_key(input)).transpose()?;
+    if kind == SET {
+        decode_ttl(input)?;
+        decode_value(input, SET_BYTES_MAX)?;
+    }
+    Ok(Range::from_index(u16::from_le_bytes([low, high])).zip(key))
+}
+
 /// Appends the followers' messages that it is given to a buffer.
 #[derive(Debug)]
 pub struct ControlEncoder<'a>(pub &'a mut Vec<u8>);

@@ -30,29 +30,26 @@ pub(super) use following::Answer;
 
 /// One range's copy.
 #[derive(Debug)]
+// Each command comes for another range, so the fields that it uses share the first cache lines.
+#[repr(C, align(64))]
 pub(super) struct RangeCopy {
-    pub(super) range: Range,
     pub(super) assignment: Assignment,
     /// The term of the newest topology.
     pub(super) term: Term,
-    /// If that topology is a branch, the epoch that it grew from, which is the term of its new primaries.
-    pub(super) branch: Option<Epoch>,
-    pub(super) state: State,
-    pub(super) completeness: Completeness,
-    freshness: Freshness,
-    /// It is from a snapshot, and has not caught up with a primary since.
-    pub(super) is_restored: bool,
-    pub(super) history: History,
     /// The copy has all writes up to this one, by the numbers of its history.
     pub(super) seq: Seq,
     /// No value in the copy is of a later write than this.
     pub(super) head: Seq,
-    /// The latest write that its present primary has told of.
-    pub(super) announced: Seq,
     /// The log has all its changes after this.
     pub(super) floor: Seq,
-    /// As a primary: its replicas had this write before a branch made it forget their positions.
-    pub(super) saved_until: Seq,
+    pub(super) state: State,
+    pub(super) range: Range,
+    pub(super) completeness: Completeness,
+    freshness: Freshness,
+    /// It is from a snapshot, and has not caught up with a primary since.
+    pub(super) is_restored: bool,
+    /// The latest write that its present primary has told of.
+    pub(super) announced: Seq,
     /// Until it has reached this write, it lacks keys for which there was no room.
     lacks_room_until: Seq,
     /// Entries of the range before this place in the log are from an earlier life of the copy.
@@ -63,6 +60,11 @@ pub(super) struct RangeCopy {
     /// its primary started with. The copy is sure to have all writes up to this one. Of later writes it has
     /// some of its own and some of its primary's.
     rewound_to: Option<Seq>,
+    /// If that topology is a branch, the epoch that it grew from, which is the term of its new primaries.
+    pub(super) branch: Option<Epoch>,
+    pub(super) history: History,
+    /// As a primary: its replicas had this write before a branch made it forget their positions.
+    pub(super) saved_until: Seq,
     /// The range's primary, unless the newest topology is a branch, and its replicas.
     pub(super) decided_primary: Option<Address>,
     pub(super) replicas: CopyList,

@@ -45,6 +45,7 @@ mod touches;
 
 pub use codec::{
     ControlEncoder, EntryEncoder, HEADER_BYTES, ReplicationError, decode_control, decode_entry,
+    pass_entry,
 };
 pub use copy::Role;
 pub use cut::{Cut, Flow};

@@ -283,6 +283,14 @@ impl Replication {
         self.copies.get(range).map_or(Role::None, RangeCopy::role)
     }
 
+    /// Where the state of a range begins, to prefetch it.
+    #[inline]
+    pub fn address_of(&self, range: Range) -> Option<*const u8> {
+        self.copies
+            .get(range)
+            .map(|copy| std::ptr::from_ref(copy).cast())
+    }
+
     /// How far this core's copy of a range is; `None` if it has none.
     pub fn position(&self, range: Range) -> Option<CopyPosition> {
         self.copies.get(range)?.position()

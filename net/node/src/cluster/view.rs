@@ -29,7 +29,7 @@ pub(crate) enum Owner {
     Node(NodeId),
 }
 
-/// A snapshot of the cluster. It takes about 56 KiB beside the topology.
+/// A snapshot of the cluster. It takes about 28 KiB beside the topology.
 #[derive(Debug)]
 pub(crate) struct View {
     /// The cluster as clients see it.
@@ -37,6 +37,8 @@ pub(crate) struct View {
     /// The same with other ports.
     encrypted: OnceLock<ClusterView>,
     with_resp_ports: OnceLock<ClusterView>,
+    /// By range, an index into `owners`. The table is small enough to stay in the processor's cache.
+    primaries: [u16; RANGES_COUNT as usize],
     owners: Box<[Owner]>,
     /// This node is a replica of a sole primary.
     pub(crate) is_whole_replica: bool,
@@ -63,16 +65,29 @@ impl View {
     pub(crate) fn new(cluster: ClusterView, before: Option<&Self>) -> Self {
         let own = cluster.own();
         let topology = Arc::clone(cluster.topology());
-        let owner = |range| match topology.copies(range).primary {
-            node if node == own => Owner::Own,
-            node => Owner::Node(node),
-        };
-        let owners: Box<[Owner]> = Range::all().map(owner).collect();
-        debug_assert_eq!(owners.len(), usize::from(RANGES_COUNT));
+        let owners = topology
+            .members()
+            .iter()
+            .map(|member| {
+                if member.id == own {
+                    Owner::Own
+                } else {
+                    Owner::Node(member.id)
+                }
+            })
+            .collect();
+        let mut primaries = [0; RANGES_COUNT as usize];
+        for (place, (_, copies)) in primaries.iter_mut().zip(topology.ranges()) {
+            *place = topology
+                .rank(copies.primary)
+                .and_then(|rank| rank.try_into().ok())
+                .expect("a primary is a member");
+        }
         Self {
             cluster: Arc::new(cluster),
             encrypted: OnceLock::new(),
             with_resp_ports: OnceLock::new(),
+            primaries,
             owners,
             is_whole_replica: topology.is_whole()
                 && topology.whole_replicas().any(|node| node == own),
@@ -117,16 +132,18 @@ impl View {
         self.cluster.topology()
     }
 
-    /// The owner of `range`. This costs one load.
+    /// The owner of `range`.
     #[inline]
     pub(crate) fn owner(&self, range: Range) -> Owner {
-        self.owners[usize::from(range.index())]
+        self.owners[usize::from(self.primaries[usize::from(range.index())])]
     }
 
     /// The owner of all ranges, if the cluster has a sole primary.
     #[inline]
     pub(crate) fn sole_owner(&self) -> Option<Owner> {
-        self.topology().is_whole().then(|| self.owners[0])
+        self.topology()
+            .is_whole()
+            .then(|| self.owners[usize::from(self.primaries[0])])
     }
 
     /// Notes which members have applied this topology.

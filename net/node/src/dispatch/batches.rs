@@ -300,7 +300,7 @@ impl<'n> Dispatcher<'n> {
             for (key, request) in keys.iter_mut().zip(next) {
                 *key = request.key(b"");
             }
-            tokens.shard(home).cache().prefetch(keys[..count].iter());
+            tokens.shard(home).prefetch(keys[..count].iter());
         }
         let mut large_writes = Vec::new();
         let goes_on = batch.execute(count_max, |request, args, replies| {

@@ -78,6 +78,7 @@ impl Dispatcher<'_> {
         );
         adjust(&mut forward);
         if let Some(nodes) = self.nodes_mut() {
+            let forward = nodes.boxed(forward);
             nodes.forward(forward);
         }
     }

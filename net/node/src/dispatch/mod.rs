@@ -627,11 +627,35 @@ impl<'n> Dispatcher<'n> {
     }
 }
 
-/// The key of a connection's only command, as [`prefetch_single_commands`] has routed it.
+/// A key in a connection's input, which was placed when its item was prefetched.
 #[derive(Clone, Copy)]
 pub(crate) struct Prefetched {
-    pub(super) address: usize,
-    pub(super) hash: u64,
-    pub(super) range: u16,
-    pub(super) shard: ShardIndex,
+    address: usize,
+    hash: u64,
+    range: u16,
+    shard: ShardIndex,
+}
+
+impl Prefetched {
+    #[inline]
+    pub(crate) fn of(&(shard, key): &(ShardIndex, Key<'_>)) -> Self {
+        Self {
+            address: key.bytes().as_ptr().addr(),
+            hash: key.hash(),
+            range: key.plain_range(),
+            shard,
+        }
+    }
+
+    /// Whether it is this very argument.
+    #[inline]
+    pub(crate) fn is(&self, arg: &[u8]) -> bool {
+        self.address == arg.as_ptr().addr()
+    }
+
+    /// That argument with its shard, in the first database.
+    #[inline]
+    pub(crate) fn placed<'k>(&self, arg: &'k [u8]) -> (ShardIndex, Key<'k>) {
+        (self.shard, Key::new(arg, self.range, self.hash))
+    }
 }

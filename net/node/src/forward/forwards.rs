@@ -25,6 +25,7 @@ use fulmar_cluster::{Epoch, NodeId, Range, Time};
 use fulmar_commands::Turn;
 use fulmar_commands::acl::User;
 use fulmar_commands::table::{CommandId, Group};
+use fulmar_engine::Intent;
 use fulmar_protocol::node::{ForwardStatus, HOPS_MAX, OutOfStep, Part, Status};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
@@ -262,6 +263,7 @@ pub(crate) struct Forwards {
 }
 
 impl Forward {
+    #[inline(always)]
     pub(crate) fn new(
         destination: Destination,
         id: impl Into<Option<CommandId>>,
@@ -421,11 +423,14 @@ impl Forwards {
     }
 
     /// The command in a box that has been used before, if there is one.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn boxed(&mut self, forward: Forward) -> Box<Forward> {
         let Some(mut spare) = self.spare.pop() else {
             return Box::new(forward);
         };
+        if let Some(next) = self.spare.last() {
+            Intent::Write.get(&raw const **next, size_of::<Forward>());
+        }
         *spare = forward;
         spare
     }

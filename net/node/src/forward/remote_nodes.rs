@@ -329,11 +329,16 @@ impl<'n> RemoteNodes<'n> {
         self.forwards.has_room_for_request()
     }
 
+    /// A box for a command, so that it is filled in where it stays.
+    #[inline(always)]
+    pub(crate) fn boxed(&mut self, forward: Forward) -> Box<Forward> {
+        self.forwards.boxed(forward)
+    }
+
     /// Sends a command to another node, now or as soon as that can be reached.
     #[inline]
-    pub(crate) fn forward(&mut self, forward: Forward) {
+    pub(crate) fn forward(&mut self, mut forward: Box<Forward>) {
         let client = forward.destination.connection;
-        let mut forward = self.forwards.boxed(forward);
         forward.is_idempotent |=
             self.shared().config.repeats_writes && self.format_level() < FormatLevel::RECEIPTS;
         self.keep_within_budget(&mut forward);
@@ -724,7 +729,7 @@ mod tests {
             open(&mut nodes, 2, Some(NodeId(3)));
             let mut forward = set_bar(Time(0));
             forward.id = forward.id.filter(|_| is_command);
-            nodes.forward(forward);
+            nodes.forward(Box::new(forward));
             nodes.flush_links(|_, frames| {
                 frames.clear();
                 0

@@ -178,11 +178,14 @@ pub(crate) fn apply_batch(
     shard.replicate(now, |replication, store| {
         store.late_ms = late_ms;
         let verdict = replication.begin_batch(header, store);
-        let mut apply =
-            |entry: &Entry<'_>| replication.handle_entry(entry, store, now.cluster_time());
-        let mut outcome = Ok(());
+        let (mut outcome, mut unfetched_bytes) = (Ok(()), entries.len());
         while verdict == Verdict::Apply && !entries.is_empty() && outcome.is_ok() {
-            outcome = decode_entry(&mut entries, &mut apply);
+            if entries.len() <= unfetched_bytes {
+                unfetched_bytes = store.prefetch(entries, replication);
+            }
+            outcome = decode_entry(&mut entries, &mut |entry: &Entry<'_>| {
+                replication.handle_entry(entry, store, now.cluster_time());
+            });
         }
         replication.end_batch();
         outcome.ok().map(|()| verdict)

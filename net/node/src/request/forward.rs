@@ -46,9 +46,10 @@ impl Client {
                 .sum();
             self.make_room(2 * request.bytes_count() - staged_bytes, context)?;
         }
-        let copy = match spec.scope {
-            Scope::Script => context.dispatcher.scripts.portable(spec, args),
-            _ => request.unstaged(context)?,
+        let changed = match spec.scope {
+            Scope::Script => Some(Box::new(context.dispatcher.scripts.portable(spec, args))),
+            _ if request.argv.staged.is_empty() => None,
+            _ => Some(Box::new(request.unstaged(context)?)),
         };
         if staged_bytes > 0 {
             _ = context.dispatcher.memory.reserved.reserve(
@@ -69,23 +70,29 @@ impl Client {
                 .next()
                 .map(Range::of),
         };
-        let may_repeat = spec.may_repeat(args);
-        let mut forward = Forward::new(
+        let (may_repeat, now) = (spec.may_repeat(args), context.now());
+        context.dispatcher.count(spec.id, Outcome::Done);
+        let nodes = context
+            .dispatcher
+            .nodes_mut()
+            .expect("only a cluster has other nodes");
+        let mut forward = nodes.boxed(Forward::new(
             destination,
             spec.id,
-            copy,
+            Pending::default(),
             may_repeat,
             node,
             range,
-            context.now(),
-        );
+            now,
+        ));
+        match changed {
+            Some(changed) => forward.args = *changed,
+            None => forward.args.fill(args),
+        }
         (forward.database, forward.is_untouched) = (self.state.database, self.state.is_no_touch);
         forward.may_read_replica = mode.reads_replicas && !self.is_read_only();
         forward.user = self.script_user().filter(|_| spec.scope == Scope::Script);
-        context.dispatcher.count(spec.id, Outcome::Done);
-        if let Some(nodes) = context.dispatcher.nodes_mut() {
-            nodes.forward(forward);
-        }
+        nodes.forward(forward);
         Ok(())
     }
 

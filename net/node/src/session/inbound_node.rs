@@ -9,6 +9,7 @@ mod tickets;
 
 use std::net::SocketAddr;
 
+use arrayvec::ArrayVec;
 use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::command::Publication;
 use fulmar_protocol::node::{Decoded, Decoder, Encoder, Frame, Goodbye, Hello, Proof, Purpose};
@@ -18,6 +19,7 @@ use fulmar_shard::Transit;
 use self::commands::ForwardedCommand;
 use self::deferred::{Deferred, State};
 use self::tickets::Tickets;
+use super::pipeline::prefetch_forwarded;
 use super::stop::{Served, Stop, stop_for, with_copy};
 use crate::cluster::shared::ControlMessage;
 use crate::cuts::ArrivingCut;
@@ -246,6 +248,7 @@ impl InboundNodeSession {
 
     fn decode(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
         let mut consumed = 0;
+        let mut ahead = ArrayVec::new();
         let is_on_control = context.dispatcher.is_control();
         for _ in 0..FRAMES_PER_TURN {
             if context.output.is_full() || is_on_control && self.core(1).is_some() {
@@ -261,6 +264,10 @@ impl InboundNodeSession {
             {
                 return Served { consumed, stop };
             }
+            if ahead.is_empty() && self.generation.is_some() {
+                ahead = prefetch_forwarded(&input[consumed..], context);
+            }
+            context.dispatcher.prefetched = ahead.pop();
             let decoder = self.decoder;
             let (stop, used) = match decoder.decode(&input[consumed..]) {
                 Decoded::Need(bytes) => {
@@ -279,6 +286,7 @@ impl InboundNodeSession {
                     (self.leave(Goodbye::Protocol, context), 0)
                 }
             };
+            context.dispatcher.prefetched = None;
             if let Some(stop) = stop {
                 return Served { consumed, stop };
             }

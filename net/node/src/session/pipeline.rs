@@ -4,12 +4,14 @@
 //! The waits of several commands can overlap, whether they are of one connection or of several.
 
 use arrayvec::ArrayVec;
-use fulmar_cluster::ShardIndex;
+use fulmar_cluster::{Range, ShardIndex};
 use fulmar_commands::table::{CommandSpec, Scope, lookup};
 use fulmar_engine::{Database, Key};
+use fulmar_protocol::node::pass_command;
 use fulmar_protocol::resp::split_short;
 use fulmar_shard::{PREFETCH_KEYS_MAX, Placement, PrefetchBatch};
 
+use crate::cluster::view::Owner;
 use crate::dispatch::flash::READ_AHEAD_COMMANDS;
 use crate::dispatch::{Dispatcher, Prefetched};
 use crate::flash::Waiting;
@@ -65,10 +67,9 @@ impl<'i> Pipeline<'i> {
             &mut self.commands[..],
             &self.args[..],
         ) {
-            (Some(known), [only], &[_, bytes, ..]) if known.address == bytes.as_ptr().addr() => {
+            (Some(known), [only], &[_, bytes, ..]) if known.is(bytes) => {
                 only.key = 0;
-                self.keys
-                    .push((known.shard, Key::new(bytes, known.range, known.hash)));
+                self.keys.push(known.placed(bytes));
             }
             _ => self.route_all(dispatcher.placement()),
         }
@@ -126,13 +127,51 @@ impl<'i> Pipeline<'i> {
 
 #[inline(never)]
 pub(super) fn prefetch(keys: &PrefetchBatch<'_>, context: &mut Context<'_, '_>) {
+    let Some(view) = context.dispatcher.view() else {
+        return prefetch_own(keys, context);
+    };
+    let mut own = PrefetchBatch::default();
+    for &(shard, key) in keys.keys() {
+        if Range::from_index(key.plain_range())
+            .is_some_and(|range| view.is_whole_replica || view.owner(range) == Owner::Own)
+        {
+            own.push((shard, key));
+        }
+    }
+    prefetch_own(&own, context);
+}
+
+/// Prefetches for the next commands of another node. Returns their first keys, the last command's first.
+pub(super) fn prefetch_forwarded(
+    mut input: &[u8],
+    context: &mut Context<'_, '_>,
+) -> ArrayVec<Prefetched, PREFETCH_KEYS_MAX> {
+    let (mut keys, databases_count) = (
+        PrefetchBatch::default(),
+        context.dispatcher.process().databases().count,
+    );
+    while keys.keys().len() < PREFETCH_KEYS_MAX
+        && let Some((database, name)) = pass_command(&mut input)
+        && database < databases_count
+    {
+        let (shard, key) = context.dispatcher.placement().place_inline(name);
+        keys.push((shard, key.in_database(Database(database))));
+    }
+    if keys.keys().len() > 1 {
+        prefetch_own(&keys, context);
+    }
+    keys.keys().iter().rev().map(Prefetched::of).collect()
+}
+
+#[inline(never)]
+fn prefetch_own(keys: &PrefetchBatch<'_>, context: &mut Context<'_, '_>) {
     keys.for_each_shard(|shard| {
         if context
             .dispatcher
             .runs_in_place(shard, context.tokens, context.output)
             && context.tokens.try_take(shard)
         {
-            context.tokens.shard(shard).cache().prefetch(keys.of(shard));
+            context.tokens.shard(shard).prefetch(keys.of(shard));
         }
     });
 }
@@ -175,18 +214,13 @@ pub(crate) fn prefetch_single_commands<'i>(
         if let (Some([]), Some(bytes)) = (rest, first) {
             let (shard, key) = placement.place_inline(bytes);
             keys.push((shard, key));
-            *prefetched = Some(Prefetched {
-                address: bytes.as_ptr().addr(),
-                hash: key.hash(),
-                range: key.range(),
-                shard,
-            });
+            *prefetched = Some(Prefetched::of(&(shard, key)));
         }
     }
     keys.for_each_shard(|shard| {
         let mut tokens = dispatcher.tokens();
         if dispatcher.may_use(shard) && tokens.try_take(shard) {
-            tokens.shard(shard).cache().prefetch(keys.of(shard));
+            tokens.shard(shard).prefetch(keys.of(shard));
         }
     });
 }

@@ -32,21 +32,27 @@ impl Pending {
     /// Copies arguments of which none is staged.
     #[inline]
     pub(crate) fn of(args: &[&[u8]]) -> Self {
+        let mut pending = Self::default();
+        pending.fill(args);
+        pending
+    }
+
+    /// Copies arguments into one that has none, where it is.
+    #[inline]
+    pub(crate) fn fill(&mut self, args: &[&[u8]]) {
+        debug_assert_eq!(self.count(), 0);
         let bytes_count = args.iter().map(|arg| arg.len()).sum();
-        let mut pending = match bytes_count <= INLINE_BYTES_MAX && args.len() <= INLINE_ARGS_MAX {
-            true => Self {
-                bytes: SmallVec::from_buf_and_len([0; INLINE_BYTES_MAX], bytes_count),
-                ends: SmallVec::from_buf_and_len([0; INLINE_ARGS_MAX], args.len()),
-                ..Self::default()
-            },
-            false => Self::joined(vec![0; bytes_count], vec![0; args.len()]),
-        };
-        let (bytes, mut start) = (&mut pending.bytes[..], 0);
-        for (arg, end) in args.iter().zip(&mut pending.ends) {
+        if bytes_count <= INLINE_BYTES_MAX && args.len() <= INLINE_ARGS_MAX {
+            self.bytes = SmallVec::from_buf_and_len([0; INLINE_BYTES_MAX], bytes_count);
+            self.ends = SmallVec::from_buf_and_len([0; INLINE_ARGS_MAX], args.len());
+        } else {
+            *self = Self::joined(vec![0; bytes_count], vec![0; args.len()]);
+        }
+        let (bytes, mut start) = (&mut self.bytes[..], 0);
+        for (arg, end) in args.iter().zip(&mut self.ends) {
             *end = start + arg.len();
             bytes[std::mem::replace(&mut start, *end)..*end].copy_from_slice(arg);
         }
-        pending
     }
 
     /// Takes arguments that follow each other in `bytes`, and end at `ends`.
@@ -73,9 +79,10 @@ impl Pending {
             [&[][..]; INLINE_ARGS_MAX],
             (self.count() > INLINE_ARGS_MAX).then(|| self.args()),
         );
-        few.iter_mut()
-            .zip(self.iter())
-            .for_each(|(place, arg)| *place = arg);
+        let (bytes, mut start) = (&self.bytes[..], 0);
+        for (place, &end) in few.iter_mut().zip(&self.ends[..]) {
+            *place = &bytes[std::mem::replace(&mut start, end)..end];
+        }
         use_argv(&Argv {
             args: many.as_deref().unwrap_or_else(|| &few[..self.count()]),
             staged: &self.staged,

@@ -3,7 +3,8 @@
 use std::num::{NonZeroU8, NonZeroU64};
 
 use super::blob::Blob;
-use super::items::Items;
+use super::header::{HEADER_BYTES, Header, Kind};
+use super::items::{Item, Items};
 use super::varint::Reader;
 use super::{ARGUMENTS_MAX, HOPS_MAX, KEEP_MS_MAX, PART_BYTES_MAX, WireError, varint};
 use crate::resp::Slices;
@@ -203,7 +204,7 @@ impl Fence {
         varint::encode(self.target_incarnation, out);
     }
 
-    #[inline]
+    #[inline(always)]
     fn decode(body: &mut Reader<'_>) -> Result<Self, WireError> {
         Ok(Self {
             epoch: body.varint()?,
@@ -242,7 +243,7 @@ impl ForwardHead {
         varint::encode(arguments_count as u64, out);
     }
 
-    #[inline]
+    #[inline(always)]
     fn decode(body: &mut Reader<'_>) -> Result<Self, WireError> {
         let fence = Fence::decode(body)?;
         let byte = body.byte()?;
@@ -313,6 +314,24 @@ impl<'a> Forward<'a> {
             };
             slices.push(bytes);
         }
+    }
+}
+
+/// Passes a command in one frame without checking it, to prefetch for it. Returns its database and its first argument.
+#[inline]
+pub fn pass_command<'a>(input: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
+    let header = Header::decode(input.first_chunk()?, true)
+        .ok()
+        .filter(|header| header.kind == Some(Kind::Forward))?;
+    let body = &mut Reader::new(&input.split_off(..header.frame_bytes())?[HEADER_BYTES..]);
+    let (head, _count, _name) = (
+        ForwardHead::decode(body).ok()?,
+        body.varint().ok()?,
+        Blob::decode(body).ok()?,
+    );
+    match Blob::decode(body).ok()? {
+        Blob::Whole(first) => Some((head.database, first)),
+        Blob::InParts(_) => None,
     }
 }
 

@@ -42,7 +42,7 @@ pub use encoder::{Encoder, PayloadEncoder, ReplyEncoder};
 pub use error::WireError;
 pub use forward::{
     Arguments, Fence, Forward, ForwardHead, ForwardOptions, ForwardStatus, MoreArguments, Part,
-    Reply, ReplyForm, Status,
+    Reply, ReplyForm, Status, pass_command,
 };
 pub use header::HEADER_BYTES;
 pub use hello::{

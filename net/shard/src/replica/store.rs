@@ -3,11 +3,12 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use arrayvec::ArrayVec;
 use fulmar_cluster::Range;
 use fulmar_cluster::replication::Receipts;
 use fulmar_cluster::replication::{
-    Elements, EncodedRecency, ItemHead, ItemView, LogOffset, MergeStore, Pinned, StageId, Stamp,
-    Store, Wanted,
+    Elements, EncodedRecency, ItemHead, ItemView, LogOffset, MergeStore, Pinned, Replication,
+    StageId, Stamp, Store, Wanted, pass_entry,
 };
 use fulmar_engine::{Arrival, Cache, Expiry, Item, Key, KeyHasher, Recency, Time, probe};
 
@@ -19,6 +20,7 @@ use super::pins::Pins;
 use super::set_stamp;
 use crate::change::Consumers;
 use crate::change::effect::apply_effect;
+use crate::prefetch::{PREFETCH_KEYS_MAX, prefetch_range};
 use crate::transfer::attributes::Encoded;
 use crate::transfer::{Assembler, ItemRecord, ValueCursor};
 use crate::{Budget, Cause, Change, Effect};
@@ -54,6 +56,21 @@ impl ShardStore<'_> {
     pub(super) fn key<'k>(&self, range: Range, name: &'k [u8]) -> Key<'k> {
         let (database, key) = self.names.resolve(range, name);
         Key::new(key, database.range(range.index()), self.hasher.hash(key))
+    }
+
+    /// Starts to load what the next entries of a batch will need. Returns the length of those behind them.
+    pub fn prefetch(&self, mut entries: &[u8], replication: &Replication) -> usize {
+        let mut keys = ArrayVec::<Key<'_>, PREFETCH_KEYS_MAX>::new();
+        while !keys.is_full() && !entries.is_empty() {
+            match pass_entry(&mut entries) {
+                Ok(Some((range, name))) => keys.push(self.key(range, name)),
+                Ok(None) => {}
+                Err(_) => return 0,
+            }
+        }
+        keys.iter().for_each(|key| prefetch_range(key, replication));
+        self.cache.prefetch(keys.iter());
+        entries.len()
     }
 
     /// The first label from `first` on with items in a range, and the engine's number for these.

@@ -6,7 +6,7 @@
 use fulmar_cluster::replication::WriteId;
 use fulmar_cluster::{Epoch, Layout, Time, Topology};
 use fulmar_commands::Transaction;
-use fulmar_commands::table::{Merge, Scope};
+use fulmar_commands::table::{Merge, Scope, lookup};
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
     AS_USER, BLOCKED, Encoder, Forward, ForwardHead, ForwardStatus, Goodbye, MoreArguments,
@@ -635,7 +635,15 @@ impl InboundNodeSession {
                 Transaction::of(commands.into_iter(), context.dispatcher.placement())?;
             return client.attempt(&mut Request::exec(chains, forwarded.form()), context);
         }
-        let request = &mut Request::parse(Argv { args, staged: &[] }, chains, forwarded.form())?;
+        let known = context.dispatcher.prefetched.zip(args.get(1));
+        let first = known.and_then(|(known, arg)| known.is(arg).then(|| known.placed(arg)));
+        let request = &mut Request::new(
+            lookup(args)?,
+            Argv { args, staged: &[] },
+            chains,
+            forwarded.form(),
+        );
+        request.first = first.as_ref();
         let spec = request.spec;
         let is_for_sole_primary =
             spec.scope == Scope::AllShards && !is_local && !context.dispatcher.is_whole();
