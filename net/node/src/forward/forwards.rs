@@ -506,6 +506,10 @@ impl Forwards {
     /// Takes a command whose reply may be on its way.
     fn abandon(&mut self, id: RequestId) -> Option<Box<Forward>> {
         let place = self.get(id)?;
+        // The other increments of its group may still need their receipt.
+        place
+            .slot
+            .take_if(|_| place.forward.as_ref().is_some_and(|one| one.turn.is_some()));
         place.abandoned.truncate(ABANDONED_MAX - 1);
         place.abandoned.insert(0, place.generation);
         self.take(id)

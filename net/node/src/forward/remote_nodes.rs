@@ -509,7 +509,8 @@ impl<'n> RemoteNodes<'n> {
 
     pub(crate) fn take_filled(&mut self) -> Vec<Filled> {
         for (client, node, deadline) in self.forwards.take_failed() {
-            if !Bug::WaitsAddUp.is_on() {
+            // The requests about hot keys don't wait for each other.
+            if client != ConnectionId::HOT_KEYS && !Bug::WaitsAddUp.is_on() {
                 self.patience
                     .note_failed(client, Some(node), deadline, self.now);
             }

@@ -30,6 +30,8 @@ const SIGHTINGS_MIN: u8 = 3;
 const SIGHTINGS_COUNT: usize = 512;
 /// A copy is dropped after so long without a read. For as long, a read that can't have one is not tried again.
 pub(crate) const IDLE_MS: u64 = 1_000;
+/// A reply that is too long is not fetched again for this time.
+const TOO_LONG_MS: u64 = 60_000;
 /// How long a reply may repeat the same time to live.
 const TIMED_MS: u64 = 200;
 /// How often a core that reads another node's key looks after its lease.
@@ -210,11 +212,7 @@ impl Copies {
         self.put(
             id_of(&read.key),
             self.signature[..].into(),
-            Slot {
-                copy: None,
-                until: Time(now.0 + ms),
-                reported_count: 0,
-            },
+            Slot::empty(Time(now.0 + ms)),
         );
     }
 
@@ -249,8 +247,15 @@ impl Copies {
         unit: CopyReads,
         now: Time,
     ) -> Option<Arc<HotCopy>> {
-        let fits =
-            reply.len() <= REPLY_BYTES_MAX && self.bytes + reply.len() <= bytes_max(&self.budget);
+        if reply.len() > REPLY_BYTES_MAX.min(bytes_max(&self.budget)) {
+            self.put(
+                fetch.key_id,
+                fetch.signature,
+                Slot::empty(Time(now.0 + TOO_LONG_MS)),
+            );
+            return None;
+        }
+        let fits = self.bytes + reply.len() <= bytes_max(&self.budget);
         (fits && !has_error(&reply)).then_some(())?;
         reply.shrink_to_fit();
         let Fetch {
@@ -347,6 +352,14 @@ impl Copies {
 }
 
 impl Slot {
+    fn empty(until: Time) -> Self {
+        Self {
+            copy: None,
+            until,
+            reported_count: 0,
+        }
+    }
+
     fn bytes(&self, signature: &[u8]) -> usize {
         OVERHEAD_BYTES
             + signature.len()

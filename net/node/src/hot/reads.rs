@@ -53,7 +53,7 @@ mod tests {
         names.sort_unstable();
         let expected = "bitcount bitfield_ro bitpos digest exists expiretime geodist geohash geopos georadius_ro georadiusbymember_ro \
             geosearch get getbit getitem getrange hexists hexpiretime hget hgetall hkeys hlen hmget hpexpiretime hstrlen hvals lindex \
-            llen lpos lrange mcget mget pexpiretime scard sismember smembers smismember sort_ro strlen substr type xlen xrange xrevrange zcard \
+            llen lpos lrange mcget mget pexpiretime scard sismember smembers smismember strlen substr type xlen xrange xrevrange zcard \
             zcount zlexcount zmscore zrange zrangebylex zrangebyscore zrank zrevrange zrevrangebylex zrevrangebyscore zrevrank zscore";
         assert_eq!(names.join(" "), expected);
     }

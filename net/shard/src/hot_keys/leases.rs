@@ -20,8 +20,8 @@ pub const COPIED_BYTES_MAX: usize = 1 << 20;
 const AFTER_WRITE_MS: u64 = 20;
 /// A write that has waited for other nodes has so long to try again.
 const RETRY_MS: u64 = 100;
-/// No other node gets a lease for so long after a script has had to wait for one.
-const AFTER_SCRIPT_MS: u64 = 60_000;
+/// The same for a hand-over, a merge or a flush, which may pause for a second.
+const WIDE_RETRY_MS: u64 = 2_500;
 /// The leased keys are touched after so many evictions for each of them.
 const EVICTIONS_PER_TOUCH: u64 = 16;
 
@@ -303,19 +303,22 @@ impl Shard {
         for one in keys.iter_mut().filter(|one| one.is_among(written)) {
             is_free &= one.revoke(revocations, now);
         }
+        if !is_free && !matches!(written, Written::Key(_)) {
+            self.keep_leases_local(written, Time(now.0 + WIDE_RETRY_MS));
+        }
         is_free
     }
 
-    /// Gives other nodes no leases of these keys for a long time, since their writer makes the whole shard wait.
+    /// Gives other nodes no leases of these keys until then.
     #[cold]
-    pub fn keep_leases_local(&mut self, written: Written<'_>, now: Time) {
+    pub fn keep_leases_local(&mut self, written: Written<'_>, until: Time) {
         for one in self
             .leases
             .keys
             .iter_mut()
             .filter(|one| one.is_among(written))
         {
-            one.local_until = Time(now.0 + AFTER_SCRIPT_MS);
+            one.local_until = one.local_until.max(until);
         }
     }
 
@@ -335,12 +338,13 @@ impl Shard {
             .keys
             .iter_mut()
             .find(|one| one.is(key) && one.is_wanted && now.time >= one.barred_until)?;
-        if !one
+        if one
             .current
             .as_ref()
-            .is_some_and(|(lease, existed)| lease.is_valid(now.time) && *existed == exists)
+            .is_some_and(|(lease, existed)| !lease.is_valid(now.time) || *existed != exists)
         {
-            one.end_current();
+            one.revoke(&self.leases.revocations, now.time);
+        } else if one.current.is_none() {
             one.current = Some((
                 ReadLease::new(self.random.next(), until < Time::NEVER, until),
                 exists,
@@ -457,5 +461,81 @@ impl Shard {
                 self.cache.touch(&one.key(), now);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fulmar_engine::{Config, KeyHasher};
+
+    use super::*;
+    use crate::ShardIndex;
+    use crate::hot_keys::Use;
+
+    /// Whether another node gets a lease at this time.
+    fn leases(shard: &mut Shard, ms: u64) -> bool {
+        let (key, now) = (
+            shard.cache.key(b"k"),
+            Now {
+                time: Time(ms),
+                unix_ms: 1,
+            },
+        );
+        shard.hot_keys.note_many(Use::Read, &key, 1_000);
+        shard.tick(now);
+        shard.review_leases(
+            LeaseRules {
+                is_on: true,
+                allows_missing: true,
+            },
+            now,
+        );
+        shard.offer_leases(Time(ms + 900));
+        shard.lease_to(NodeId(2), &key, 250, now).is_some()
+    }
+
+    fn leased_at_2000() -> Shard {
+        let mut shard = Shard::new(
+            ShardIndex(0),
+            Config::new(16 << 20, KeyHasher::new([1, 2, 3, 4])),
+            7,
+        )
+        .unwrap();
+        shard.detect_hot_keys(10);
+        assert_eq!(
+            [500, 1_000, 2_000].map(|ms| leases(&mut shard, ms)),
+            [false, true, true]
+        );
+        shard
+    }
+
+    #[test]
+    fn a_write_waits_for_the_answer_or_for_the_end_of_the_lease() {
+        for (is_answered, free_at) in [(true, 2_011), (false, 2_250)] {
+            let mut shard = leased_at_2000();
+            let key = shard.cache.key(b"k");
+            assert!(!shard.revoke_leases(Written::Key(&key), Time(2_010)));
+            shard
+                .leases
+                .revocations
+                .take()
+                .iter()
+                .filter(|_| is_answered)
+                .for_each(|one| one.lease.end());
+            assert_eq!(
+                (2_011..3_000).find(|&ms| !leases(&mut shard, ms)
+                    && shard.revoke_leases(Written::Key(&key), Time(ms))),
+                Some(free_at)
+            );
+        }
+    }
+
+    #[test]
+    fn a_write_of_many_keys_meets_no_new_lease_a_second_later() {
+        let mut shard = leased_at_2000();
+        assert!(!shard.revoke_leases(Written::All, Time(2_010)));
+        assert!(!leases(&mut shard, 3_000));
+        assert!(shard.revoke_leases(Written::All, Time(3_010)));
+        assert!(leases(&mut shard, 5_000));
     }
 }

@@ -37,6 +37,9 @@ pub(crate) const SLICE_US_MIN: u64 = 10;
 /// The first time slice of a script, and the longest.
 pub(crate) const SLICE_US_MAX: u64 = 1_000;
 
+/// A key whose holders have made a script wait with all its shards gets no more of them for so long.
+const LOCAL_LEASES_MS: u64 = 60_000;
+
 const FOREIGN_KEYS: &str = "A script sees only its own node, and other nodes may have keys that match. Begin the pattern with \
                             the hash tag of the script's keys, or use SCAN or DELMATCH outside of a script";
 
@@ -300,7 +303,7 @@ impl Caller<'_, '_, '_> {
                 let now = Time(host.boot_ms());
                 let is_free = shard.revoke_leases(written, now);
                 if !is_free {
-                    shard.keep_leases_local(written, now);
+                    shard.keep_leases_local(written, Time(now.0 + LOCAL_LEASES_MS));
                 }
                 is_free
             },
