@@ -181,7 +181,9 @@ impl Copies {
                 copy: None, until, ..
             }) if now < *until => return (Found::Nothing, None),
             _ => {
-                let hash = hasher.hash(&self.signature) ^ key_id ^ (now.0 / 1_024);
+                // Hashed again, so that two reads that share a counter don't in the next second.
+                let hash = hasher
+                    .hash(&(hasher.hash(&self.signature) ^ key_id ^ (now.0 / 1_024)).to_le_bytes());
                 let seen = &mut self.sightings
                     [usize::try_from(hash % SIGHTINGS_COUNT as u64).expect("it is small")];
                 *seen = (
