@@ -70,6 +70,12 @@ def every_kind_of_read(context):
                 require(heat(holder, at_holder, *reads, copied_count=len(reads) + 2) == frames(at_owner, reads), f"{kind}: other replies")
 
 
+@check(timeout=60, **ONCE)
+def many_reads_in_turn_all_get_copies(context):
+    with owner_and_holder(context, "single") as (_, _, server, link):
+        heat(server, link, *(("HGET", "hot", field) for field in range(100)))
+
+
 @check(timeout=180, **ONCE)
 def no_read_misses_a_confirmed_write(context):
     for kind in "single", "spread", "whole":
@@ -124,8 +130,9 @@ def copied_reads_count_as_hits_and_as_uses(context):
         writer.ok("CLIENT", "NO-TOUCH", "OFF")
         writer.ok("SET", "hot", "v" * 9_000)
         heat(server, reader, ("GET", "hot"))
-        for lap in range(60):
-            writer.ok("EVAL", "for n = 1, 300 do redis.call('SET', ARGV[1] .. n, ARGV[2]) end", 0, f"{lap}:", os.urandom(9_000))
+        # The first lap fills the memory before any read is reported.
+        for lap, count in enumerate([3_000] + [300] * 50):
+            writer.ok("EVAL", "for n = 1, ARGV[3] do redis.call('SET', ARGV[1] .. n, ARGV[2]) end", 0, f"{lap}:", os.urandom(9_000), count)
             require(reader.ok("GET", "hot") and reader.ok("GET", "hot"), "the hot key was evicted")
         calls = reader.ok("INFO", "commandstats").partition(b"cmdstat_get:calls=")[2].partition(b",")[0]
         wait_until(lambda: b"keyspace_hits:%b\r" % calls in reader.ok("INFO", "stats"), 5, f"all {calls} reads are hits")

@@ -22,8 +22,8 @@ const AFTER_WRITE_MS: u64 = 20;
 const RETRY_MS: u64 = 100;
 /// The same for a hand-over, a merge or a flush, which may pause for a second.
 const WIDE_RETRY_MS: u64 = 2_500;
-/// The leased keys are touched after so many evictions for each of them.
-const EVICTIONS_PER_TOUCH: u64 = 16;
+/// The leased keys are touched after so many writes and evictions for each of them.
+const CHANGES_PER_TOUCH: u64 = 16;
 
 /// One promise. Any thread may look at it or end it.
 #[derive(Debug)]
@@ -137,7 +137,7 @@ pub(crate) struct Leases {
     /// Ranges in which a former primary's leases may last, and until when.
     inherited: Vec<(Range, Time)>,
     allows_missing: bool,
-    /// The engine's count of victims at which the keys are touched next.
+    /// The count of writes and evictions at which the keys are touched next.
     touches_at: u64,
     revocations: Arc<Revocations>,
 }
@@ -449,10 +449,13 @@ impl Shard {
     /// The shard learns of the reads from copies only once a tick, and a small one may evict all its items sooner.
     #[cold]
     pub(crate) fn keep_leased_keys(&mut self, now: Time) {
-        let (leases, victims_count) = (&mut self.leases, self.cache.victims_count());
-        let gap = EVICTIONS_PER_TOUCH * leases.keys.len() as u64;
-        if !(victims_count..=victims_count + gap).contains(&leases.touches_at) {
-            leases.touches_at = victims_count + gap;
+        let (leases, count) = (
+            &mut self.leases,
+            self.changes_count + self.cache.victims_count(),
+        );
+        let gap = CHANGES_PER_TOUCH * leases.keys.len() as u64;
+        if !(count..=count + gap).contains(&leases.touches_at) {
+            leases.touches_at = count + gap;
             for one in leases.keys.iter().filter(|one| {
                 one.current
                     .as_ref()
