@@ -14,7 +14,7 @@ const SEEDS_OF_MENDED_FAULTS: [u64; 7] = [
     112_044_683_305_209,
     // A flash file shrinks while each region has some records.
     233_361_585_285_011,
-    // A minority cancels an INCR that the majority has executed, and its branch ends before it can repeat that.
+    // A minority cancels writes that the majority has executed. Its branch ends before it can repeat them and the reads before them.
     190_471_696_950_117,
     // A range moves during FLUSHALL.
     279_616_595_664_270,

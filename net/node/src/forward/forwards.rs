@@ -154,7 +154,7 @@ pub(crate) struct Forward {
     sent_at: Time,
     /// It was routed by the topology of a minority.
     pub(crate) was_in_branch: bool,
-    /// Only a minority has said that an earlier attempt was not executed.
+    /// Only a minority has said that an earlier attempt was not executed. For a read: that of a later write of its key.
     is_cancelled_in_branch: bool,
     hops: u8,
     deadline: Time,

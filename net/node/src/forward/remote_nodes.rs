@@ -416,7 +416,7 @@ impl<'n> RemoteNodes<'n> {
             let is_in_branch = view.is_some_and(|view| view.topology().branch().is_some());
             forward.was_in_branch |= is_in_branch;
             if forward.needs_branch() && !is_in_branch {
-                self.forwards.fail(&forward, Failure::Unknown);
+                self.forwards.fail(&forward, Failure::NotExecuted);
                 continue;
             }
             match view

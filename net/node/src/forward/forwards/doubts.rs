@@ -74,9 +74,9 @@ impl Forward {
         self.may_be_executed() && (self.is_idempotent || !is_result)
     }
 
-    /// Whether it may be repeated only while that branch lasts, since the other side may have executed it.
+    /// Whether it may be repeated only while that branch lasts, since the other side may have executed the cancelled write.
     pub(crate) fn needs_branch(&self) -> bool {
-        self.is_cancelled_in_branch && !self.is_idempotent
+        self.is_cancelled_in_branch && !(self.is_idempotent && self.may_write())
     }
 
     fn name(&self) -> Name {
@@ -107,6 +107,20 @@ impl Forward {
         });
         keys.sort_unstable();
         keys
+    }
+
+    /// Tells whether a command is an earlier one of its client, on a key that it writes.
+    fn must_follow(&self) -> impl Fn(&Self) -> bool + use<> {
+        let (written, (client, target)) = (self.keys(CommandSpec::is_write), self.name());
+        move |other| {
+            other.destination.connection == client
+                && other.destination.target < target
+                && !other.is_inquiry()
+                && other
+                    .keys(|_| true)
+                    .iter()
+                    .any(|key| written.binary_search(key).is_ok())
+        }
     }
 
     /// Whether it can be found out that it has had no effect. In a spread cluster, a write without keys leaves no receipt.
@@ -247,6 +261,16 @@ impl Forwards {
     fn ask_next(&mut self, doubt: Doubt, now: Time) {
         let (write, WriteId { slot, sequence }) = (&doubt.write, doubt.id);
         let Some(key) = doubt.unasked.last() else {
+            if write.is_cancelled_in_branch {
+                let is_earlier = write.must_follow();
+                for read in self
+                    .waiting
+                    .iter_mut()
+                    .filter(|one| is_earlier(one) && !one.may_write())
+                {
+                    read.is_cancelled_in_branch = true;
+                }
+            }
             return match doubt.is_overtaken {
                 true => self.fail(write, Failure::NotExecuted),
                 false => self.retry_later(doubt.write, now),
@@ -286,16 +310,7 @@ impl Forwards {
 
     /// Its client's earlier commands on its keys can't be sent again, since they would see it or undo it.
     fn fail_overtaken_by(&mut self, write: &Forward) {
-        let (written, (client, target)) = (write.keys(CommandSpec::is_write), write.name());
-        let is_overtaken = |other: &Forward| {
-            other.destination.connection == client
-                && other.destination.target < target
-                && !other.is_inquiry()
-                && other
-                    .keys(|_| true)
-                    .iter()
-                    .any(|key| written.binary_search(key).is_ok())
-        };
+        let (client, is_overtaken) = (write.destination.connection, write.must_follow());
         for (_, doubt) in self
             .doubts
             .open
