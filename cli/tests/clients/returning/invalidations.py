@@ -6,7 +6,7 @@ import os
 from checks import check
 from cluster import Cluster
 from cluster_network import Network
-from harness import require
+from harness import require, wait_until
 from keeping.nodes import ONCE
 from redis_py import equal
 from resp import Connection
@@ -53,6 +53,24 @@ def deleted_and_replaced_values_stay_gone(context):
         equal(cluster.nodes[0].call("EXISTS", "hash"), 0, "the hash")
         equal(total(cluster, "invalidated_keys"), len(gone) + 1, "invalidated keys")
         require(total(cluster, "writes_given_up") >= 200, "the discarded writes are not counted")
+
+
+@check(timeout=90, **ONCE)
+def they_outlast_a_primary_whose_replica_lives(context):
+    for is_promoted in False, True:
+        with Cluster(context, 5, network=Network(), layout="whole", replicas=2) as cluster:
+            primary, replica, *others = by_role(cluster)
+            write(primary, (("SET", key, "old") for key in keys("deleted") + keys("untouched")), replicas=2)
+            cut_off(cluster, primary, replica)
+            write(primary, [("DEL", *keys("deleted"))])
+            with Connection(replica.replica_port, host=replica.host) as link:
+                wait_until(lambda: link.ok("EXISTS", *keys("deleted")) == 0, 10, "the replica has the deletions")
+            primary.kill()
+            if is_promoted:
+                wait_until(lambda: replica.call("ROLE")[0] == b"master", 15, "the replica leads its side")
+            cluster.network.heal()
+            cluster.wait_ready(copies=0)
+            equal([others[0].call("EXISTS", *keys(prefix)) for prefix in ("deleted", "untouched")], [0, 100], "the keys")
 
 
 @check(timeout=60, **ONCE)

@@ -40,10 +40,10 @@ def kept_file(node):
     return path if os.path.exists(path) else None
 
 
-def cut_off(cluster, node):
-    """Parts a node from the others, and waits until both sides have noticed."""
-    others = [one for one in cluster.nodes if one is not node]
-    cluster.network.partition([node.index], [one.index for one in others])
-    wait_until(node.provisional, 15, f"{node} misses its quorum", 0.05)
-    wait_until(lambda: len(others[0].status()["members"]) == len(others), 15, f"{node} is removed", 0.1)
+def cut_off(cluster, *nodes):
+    """Parts some nodes from the others, and waits until both sides have noticed."""
+    others = [one for one in cluster.nodes if one not in nodes]
+    cluster.network.partition([one.index for one in nodes], [one.index for one in others])
+    wait_until(lambda: all(one.provisional() for one in nodes), 15, "the minority misses its quorum", 0.05)
+    wait_until(lambda: len(others[0].status()["members"]) == len(others), 15, "the minority is removed", 0.1)
     cluster.wait_ready(nodes=others, copies=0)

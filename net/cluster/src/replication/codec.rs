@@ -60,6 +60,7 @@ const FLUSH_DATABASE: u8 = 30;
 const GAP: u8 = 31;
 const SWEEP: u8 = 32;
 const RECENCY: u8 = 33;
+const INVALIDATED: u8 = 34;
 
 const ACK: u8 = 1;
 const START: u8 = 2;
@@ -187,7 +188,7 @@ impl EntrySink for EntryEncoder<'_> {
                 encode_lane(lane, out);
                 encode_value(bytes, out);
             }
-            EntryKind::Gap { part: bytes } | EntryKind::Sweep { record: bytes } => {
+            EntryKind::Gap { part: bytes } | EntryKind::Invalidated { part: bytes } | EntryKind::Sweep { record: bytes } => {
                 encode_value(bytes, out);
             }
             EntryKind::ValueEdit { lane, changes } => {
@@ -276,6 +277,7 @@ const fn kind_of(kind: &EntryKind<'_>) -> u8 {
         EntryKind::Flush { label: None } => FLUSH,
         EntryKind::Flush { label: Some(_) } => FLUSH_DATABASE,
         EntryKind::Gap { .. } => GAP,
+EntryKind::Invalidated { .. } => INVALIDATED,
         EntryKind::Sweep { .. } => SWEEP,
         EntryKind::Reached => REACHED,
         EntryKind::Fetched => FETCHED,
@@ -394,6 +396,7 @@ pub fn decode_entry(
         GAP => give(EntryKind::Gap {
             part: decode_value(input, PART_BYTES_MAX)?,
         }),
+INVALIDATED => give(EntryKind::Invalidated { part: decode_value(input, PART_BYTES_MAX)? }),
         RECENCY => give(EntryKind::Recency(EncodedRecency(decode_varint(input)?))),
         REACHED => give(EntryKind::Reached),
         FETCHED => give(EntryKind::Fetched),

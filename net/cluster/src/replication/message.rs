@@ -181,6 +181,8 @@ pub enum EntryKind<'a> {
     ReceiptsDropped { age_ms: u64 },
     /// A part of the range's gaps, of at most `PART_BYTES_MAX`.
     Gap { part: &'a [u8] },
+    /// A part of the invalidations that the primary has made in a branch, of at most `PART_BYTES_MAX`.
+    Invalidated { part: &'a [u8] },
     /// The primary is about to delete the keys that this record includes. A follower may have more of them.
     Sweep { record: &'a [u8] },
     /// All writes up to `seq` are sent. The follower takes that as its position, and acknowledges it.

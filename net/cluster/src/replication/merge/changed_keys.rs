@@ -298,7 +298,7 @@ impl ChangedKeys {
 
 /// How far one set was read.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct RecordCursor {
+pub(in crate::replication) struct RecordCursor {
     offset: usize,
     forgotten: Forgotten,
 }

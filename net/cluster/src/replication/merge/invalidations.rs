@@ -1,14 +1,16 @@
 //! The keys that a primary has deleted or replaced in writes that may be discarded.
 //!
 //! A healthy primary records nothing. When it loses its quorum or a range, its log tells what the replicas lack.
+//! In a branch its followers get them too, in *parts*: `epoch u64 | records`. So they outlast the primary.
 
 use super::MergeStore;
-use super::changed_keys::{ChangedKeys, Forgotten, KeyChange, Scope};
+use super::changed_keys::{ChangedKeys, Forgotten, KeyChange, RecordCursor, Scope};
+use crate::message::Field;
 use super::dropping::swept_change;
 use crate::replication::copy::RangeCopy;
 use crate::replication::limits::DISCARDED_MAX;
 use crate::replication::{LogKind, LogOffset, PrimaryTerm, Replication, Write};
-use crate::{Bug, Range, RangeSet, Seq, Time, Topology};
+use crate::{Bug, Epoch, Range, RangeSet, Seq, Time, Topology};
 
 #[derive(Debug)]
 pub(in crate::replication) struct Invalidations {
@@ -30,6 +32,18 @@ impl Invalidations {
 }
 
 impl RangeCopy {
+    /// The next part for a follower.
+    pub(in crate::replication) fn read_unsaved(&self, cursor: &mut RecordCursor) -> Option<Vec<u8>> {
+        let (epoch, unsaved) = self.branch.zip(self.unsaved.as_ref())?;
+        let records @ [_, ..] = unsaved.keys.read(cursor) else {
+            return None;
+        };
+        let mut part = Vec::new();
+        epoch.write(&mut part);
+        part.extend_from_slice(records);
+        Some(part)
+    }
+
     /// A snapshot has no invalidations. But where a branch began empty, its gap names all keys that were written.
     fn recall_unsaved(&mut self) {
         let unsaved = self.unsaved.insert(Invalidations::after(Seq(0)));
@@ -102,6 +116,21 @@ impl Replication {
                 copy.unsaved.take_if(|_| !can_merge);
                 copy.close_unsaved(next.copies(copy.range).primary == own);
             }
+        }
+    }
+
+    /// Takes a part from the range's primary, unless that branch has ended.
+    #[cold]
+    #[inline(never)]
+    pub(in crate::replication) fn inherit_invalidations(&mut self, range: Range, mut part: &[u8]) {
+        if Epoch::read(&mut part).is_ok_and(|epoch| epoch >= self.epoch)
+            && let Some(copy) = self.copies.get_mut(range)
+        {
+            let keys = &mut copy.unsaved.get_or_insert_with(|| Invalidations::after(copy.seq)).keys;
+            let before = keys.heap_bytes();
+            KeyChange::decode_all(part).for_each(|change| keys.insert(change));
+            self.merges.tracked_bytes += keys.heap_bytes().saturating_sub(before);
+            self.limit_tracking();
         }
     }
 

@@ -39,7 +39,7 @@ impl Replication {
             .next_back()
             .map(|set| insert(set, change))
             .is_some();
-        if has_gap {
+        if has_gap || invalidates && copy.unsaved.is_some() {
             self.announce_gaps(range);
         }
         self.limit_tracking();

@@ -2,7 +2,7 @@
 
 use super::full_sync::FullSync;
 use crate::replication::LogOffset;
-use crate::replication::merge::GapCursor;
+use crate::replication::merge::{GapCursor, RecordCursor};
 use crate::{Epoch, Range, Seq, Term, Time};
 
 /// One range that the follower's core follows.
@@ -41,6 +41,7 @@ pub(in crate::replication) struct Followed {
     /// A write that was sent, and when that was noted. It is replaced once a complete copy has it.
     pub(super) sample: Option<(Seq, Time)>,
     pub(super) gaps_cursor: GapCursor,
+    pub(super) invalidations_cursor: RecordCursor,
 }
 
 /// The state of a followed range.
@@ -84,6 +85,7 @@ impl Followed {
             sync: None,
             sample: None,
             gaps_cursor: GapCursor::default(),
+invalidations_cursor: RecordCursor::default(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Sends the gaps of ranges. They go before all else, so a follower that has a write also knows that its key has changed.
+//! Sends the gaps of ranges, and the invalidations of a branch. They go before all else, so a follower that has a write also knows that its key has changed.
 
 use super::FollowerSender;
 use super::batch::{Batch, SendContext};
@@ -25,18 +25,16 @@ impl FollowerSender {
             let Some((followed, copy)) = followed.zip(context.copies.get(range)) else {
                 continue;
             };
-            while let Some(part) = copy.gaps.read(&mut followed.gaps_cursor) {
-                batch.push(
-                    range,
-                    followed.term,
-                    Seq(0),
-                    EntryKind::Gap { part: &part },
-                    part.len(),
-                );
-                if batch.is_full() {
-                    self.gap_news = Some(ranges.clone());
-                    return false;
-                }
+            let term = followed.term;
+            while !batch.is_full() && let Some(part) = copy.gaps.read(&mut followed.gaps_cursor) {
+                batch.push(range, term, Seq(0), EntryKind::Gap { part: &part }, part.len());
+            }
+            while !batch.is_full() && let Some(part) = copy.read_unsaved(&mut followed.invalidations_cursor) {
+                batch.push(range, term, Seq(0), EntryKind::Invalidated { part: &part }, part.len());
+            }
+            if batch.is_full() {
+                self.gap_news = Some(ranges.clone());
+                return false;
             }
         }
         true

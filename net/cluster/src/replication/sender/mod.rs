@@ -33,6 +33,7 @@ use std::collections::VecDeque;
 
 use super::copies::Copies;
 use super::limits::{ACKS_CHECKED_MS, OFFER_RETRY_MS, OFFERS_CHECKED_MS, STALL_MS};
+use super::merge::RecordCursor;
 use super::{Address, Log, LogOffset, RemoteCore};
 use crate::RangeSet;
 use crate::{Epoch, Range, Term, Time};
@@ -238,6 +239,11 @@ impl FollowerSender {
                 followed.offer();
             }
             let place = copies.place(range).expect("it is at home here");
+            // The topology may have begun a new set of invalidations.
+            followed.invalidations_cursor = RecordCursor::default();
+            if copies.at(place).unsaved.is_some() {
+                self.note_gap_news(range);
+            }
             self.positions[place] = u16::try_from(self.followed.len()).expect("few ranges");
             self.followed.push(followed);
         }

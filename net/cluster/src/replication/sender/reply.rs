@@ -7,7 +7,6 @@ use crate::replication::copies::Copies;
 use crate::replication::limits::{
     FETCH_KEYS_MAX, MISSING_KEYS_MAX, SENT_KEYS_DIVISOR, SYNC_RATE_MIN,
 };
-use crate::replication::merge::GapCursor;
 use crate::replication::{Control, CopyPosition, Header, Log, LogOffset, StartFrom};
 use crate::{Epoch, Range, Term, Time};
 
@@ -115,7 +114,7 @@ impl FollowerSender {
         let Some(followed) = self.of_range(copies, range).filter(|one| one.term == term) else {
             return;
         };
-        followed.gaps_cursor = GapCursor::default();
+        (followed.gaps_cursor, followed.invalidations_cursor) = Default::default();
         if from == StartFrom::Nothing {
             if matches!(followed.stage, Stage::Refused | Stage::Waiting) {
                 return;

@@ -24,7 +24,7 @@ pub(in crate::replication) struct ApplyContext<'a> {
     /// Whether primaries understand requests for missing values.
     pub(in crate::replication) may_ask: bool,
     pub(in crate::replication) can_merge: bool,
-    /// Set if the entry is a part of gaps, or has made its copy late. The caller deals with these.
+    /// Set if the entry is a part of gaps or invalidations, or has made its copy late. The caller deals with these.
     pub(in crate::replication) concerns_merge: bool,
 }
 
@@ -122,6 +122,7 @@ impl Source {
                 is_kept
             }
             EntryKind::Gap { .. } => return context.concerns_merge = !copy.is_late(),
+EntryKind::Invalidated { .. } => return context.concerns_merge = true,
             EntryKind::Sweep { .. } if !copy.is_following() => return,
             EntryKind::Sweep { record } => return context.sweep(entry, record),
             EntryKind::Follow => {
