@@ -7,6 +7,7 @@ import collections
 import contextlib
 import itertools
 import json
+import signal
 import socket
 import ssl
 import time
@@ -20,6 +21,7 @@ from resp import Connection, encode
 
 POLICIES = ("allkeys-lru", "allkeys-s3-fifo", "volatile-lru", "volatile-ttl", "noeviction")
 PIECE = b"p" * 10_000
+SPIN = "local s = redis.call('time')[1] while redis.call('time')[1] - s < ARGV[1] + 0 do end"
 REFUSALS = (b"-OOM", b"-EXECABORT", b"-TRYAGAIN", b"-ERR outcome is unknown", b"HTTP/1.1 503", b"HTTP/1.1 507")
 
 
@@ -181,6 +183,25 @@ def by_a_crowd(context):
             judge(context, trial, ends, status_field(server.pid, "VmHWM"), (96 << 20) + server.base_bytes)
 
 
+@check(timeout=120, shards=(1,), only="fulmar")
+def into_a_full_server_that_falls_behind(context):
+    """A script has the shard, and one idle connection after another has megabytes in its socket."""
+    with context.serve(max_memory="48MiB", eviction="noeviction") as server, contextlib.ExitStack() as stack:
+        value = b"v" * 6_000_000
+        fill(server.port, 48 << 20, "long", value)
+        first, *links = (stack.enter_context(Connection(server.port, 30)) for _ in range(31))
+        pool = stack.enter_context(ThreadPoolExecutor(len(links)))
+        first.send(encode("EVAL", SPIN, 1, "long", 4))
+        for link in links:
+            time.sleep(0.03)
+            server.signal(signal.SIGSTOP)
+            pool.submit(link.send, encode("SET", "long", value))
+            time.sleep(0.03)
+            server.signal(signal.SIGCONT)
+        ends = collections.Counter(link.frame()[:4] for link in links)
+        judge(context, ("set", "noeviction", len(links)), ends, status_field(server.pid, "VmHWM"), (48 << 20) + server.base_bytes)
+
+
 @check(timeout=30, shards=(1,), only="fulmar")
 def idle_nodes_leave_room_in_their_base(context):
     """Each of a node's two threads has 4 MiB of receive buffers, which must not be resident before they are used."""
@@ -211,10 +232,9 @@ def through_other_nodes(context):
 @check(timeout=30, shards=(1,))
 def a_command_in_steps_is_answered_behind_a_delayed_value(context):
     """A script delays a long value at its first 4 KiB. The command behind the value then needs more than one turn."""
-    spin = "local s = redis.call('time')[1] while redis.call('time')[1] - s < 2 do end"
     sent = encode("SET", "k", "v" * 20_000) + encode("EXISTS", *["k"] * 5_000)
     with context.serve() as server, Connection(server.port) as link, Connection(server.port) as other:
-        other.send(encode("EVAL", spin, 1, "k"))
+        other.send(encode("EVAL", SPIN, 1, "k", 2))
         for part in (sent[:4_096], sent[4_096:-6]):
             time.sleep(0.2)
             link.send(part)

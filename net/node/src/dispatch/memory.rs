@@ -106,9 +106,8 @@ impl<'n> Memory<'n> {
     #[cold]
     fn tell_budget(&mut self) {
         self.told_bytes = self.connection_bytes;
-        self.must_limit_input |= self.holds_writers
-            && self.is_tight()
-            && !std::mem::replace(&mut self.has_limited_input, true);
+        self.must_limit_input |=
+            self.is_tight() && !std::mem::replace(&mut self.has_limited_input, true);
         self.charge.set(self.bytes());
         let counters = &self.process.thread(self.own.index()).counters;
         counters.connection_bytes.set(self.connection_bytes as u64);

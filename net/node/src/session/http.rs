@@ -20,6 +20,8 @@ use crate::users::acl_log::Reason;
 
 /// The position of the value in SET and SETITEM.
 const VALUE: usize = 2;
+/// The decoder copies a body, so it gets long input in steps. Each is longer than any head.
+const STEP_BYTES: usize = 128 << 10;
 
 pub(crate) struct HttpSession {
     decoder: Decoder,
@@ -166,8 +168,9 @@ impl HttpSession {
             {
                 return Stop::Close;
             }
+            let step = &input[*consumed..input.len().min(*consumed + STEP_BYTES)];
             if self.decoder.is_mid_request() {
-                match self.store_part(input.len() - *consumed, context) {
+                match self.store_part(step.len(), context) {
                     Ok(()) => {}
                     Err(Halt::Wait(event)) => return stop_for(event, context),
                     Err(_) => {
@@ -176,7 +179,7 @@ impl HttpSession {
                     }
                 }
             }
-            let stop = match self.decoder.decode(&input[*consumed..]) {
+            let stop = match self.decoder.decode(step) {
                 Decoded::Need { consumed: used } => {
                     *consumed += used;
                     if used == 0 || *consumed == input.len() && !self.body.has_begun() {
