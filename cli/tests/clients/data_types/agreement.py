@@ -50,13 +50,16 @@ def rewritten(match):
     return match[0]
 
 
-def comparable(name, frame):
+def comparable(name, frame, is_of_script=False):
     """What must be equal of two replies."""
     if name == "XREADGROUP":
         # The idle times of claimed entries.
         return re.sub(rb"\n:\d+\r\n:", b"\n:", frame)
     if name in ("XINFO", "XPENDING") and frame[:1] != b"-":
         return without_times(decode(frame))
+    if name.startswith("GEO") and is_of_script:
+        # Redis 7.0 writes a script's doubles with 17 digits.
+        frame = NUMBER.sub(rewritten, frame)
     if name.startswith(("GEOSEARCH", "GEORADIUS")) and frame[:1] == b"*":
         # Places at the same distance, and unsorted ones, have any order.
         return sorted(decode(frame), key=repr)
@@ -114,7 +117,7 @@ def run_batch(batch, referee, subject):
             require(referee.call("SREM", args[1], *popped) == len(popped) == wanted, f"{args}: {shorten(popped)}")
             continue
         name = args[3 + 2] if args[0] == "EVAL" else args[0]
-        want, got = comparable(name, want), comparable(name, got)
+        want, got = (comparable(name, frame, args[0] == "EVAL") for frame in (want, got))
         if want != got:
             raise CheckFailed(shorten(args) + difference(want, got))
 
