@@ -95,9 +95,11 @@ def a_new_node_keeps_the_read_keys_on_its_flash(context):
         cluster.wait_ready(60, owners=2, copies=2)
         cluster.nodes[0].terminate()
         with new.connect() as link:
-            flood(link, "new", range(2_100))
-            # A few of the read keys must go as well, but only after the others.
-            require(3_300 < link.ok("DBSIZE") < 4_200, f"it holds {link.ok('DBSIZE')} keys")
+            flood(link, "new", range(1_800))
+            require_kept(link, popular)
+            require(link.ok("DBSIZE") < 4_200, f"it holds {link.ok('DBSIZE')} keys")
+            # Now a few of the read keys must go as well, but only after the others.
+            flood(link, "new", range(1_800, 2_100))
             unread_count = len(existing(link, [f"old:{number}" for number in range(1, 3_000, 2)]))
             require(unread_count <= max(0, link.ok("DBSIZE") - 3_600), f"{unread_count} unread keys have displaced others")
 
