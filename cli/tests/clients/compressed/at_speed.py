@@ -55,6 +55,20 @@ def by_large_commands_into_a_share(context):
 
 
 @check(timeout=120, **ONCE)
+def a_large_command_without_room_is_refused_whole(context):
+    with context.serve(max_memory="256MiB", compression=None, shares="pages PREFIX page: MAX 14mb POLICY noeviction") as server, \
+            Connection(server.port, 60) as link:
+        for start in range(0, len(MANY), 1_500):
+            batch = range(start, start + 1_500)
+            link.send(encode("MSET", *(word for number in batch for word in (f"page:{number}", value("one", number)))))
+            if link.frame().startswith(b"-OOM"):
+                break
+        require(link.ok("DBSIZE") == start >= 15_000, f"{link.ok('DBSIZE')} keys after {start} were confirmed")
+        pipe(link, "one", batch)
+        require_all(link, "one", range(batch.stop))
+
+
+@check(timeout=120, **ONCE)
 def when_a_limit_is_lowered(context):
     for command in ("CONFIG", "SET", "maxmemory", "24mb"), ("SHARE", "SET", "pages", "PREFIX", "page:", "MAX", "20mb"):
         with context.serve(max_memory="96MiB", compression=None, shares="pages PREFIX page:") as server, Connection(server.port, 60) as link:
