@@ -2,6 +2,9 @@
 
 import contextlib
 import os
+import pathlib
+import signal
+import tempfile
 import time
 
 from checks import check
@@ -122,6 +125,24 @@ def a_silent_holder_delays_only_the_writes_of_its_key(context):
         at_holder.send(encode("GET", "hot"))
         holder.resume()
         require(at_holder.reply() is not None, "the copy has answered")
+
+
+@check(timeout=60, **ONCE)
+def no_lease_is_given_that_the_replica_has_not_heard_of(context):
+    config = pathlib.Path(tempfile.mkdtemp(), "fulmar.toml")
+    config.write_text("hot_copy_ms = 0")
+    with Cluster(context, 3, hot_key_rps=20, config=str(config)) as cluster:
+        owner, replica, holder = by_role(cluster, "hot")
+        config.write_text("hot_copy_ms = 250")
+        holder.server.signal(signal.SIGHUP)
+        with holder.connect() as link:
+            for _ in range(200):
+                frames(link, [("GET", "hot")] * 30)
+                time.sleep(0.01)
+            replica.pause()
+            owner.server.signal(signal.SIGHUP)
+            heat(holder, link, ("GET", "hot"))
+            equal(len(owner.status()["members"]), 2, "the members when the first copy answers")
 
 
 @check(timeout=60, **ONCE)

@@ -188,7 +188,9 @@ impl EntrySink for EntryEncoder<'_> {
                 encode_lane(lane, out);
                 encode_value(bytes, out);
             }
-            EntryKind::Gap { part: bytes } | EntryKind::Invalidated { part: bytes } | EntryKind::Sweep { record: bytes } => {
+            EntryKind::Gap { part: bytes }
+            | EntryKind::Invalidated { part: bytes }
+            | EntryKind::Sweep { record: bytes } => {
                 encode_value(bytes, out);
             }
             EntryKind::ValueEdit { lane, changes } => {
@@ -277,7 +279,7 @@ const fn kind_of(kind: &EntryKind<'_>) -> u8 {
         EntryKind::Flush { label: None } => FLUSH,
         EntryKind::Flush { label: Some(_) } => FLUSH_DATABASE,
         EntryKind::Gap { .. } => GAP,
-EntryKind::Invalidated { .. } => INVALIDATED,
+        EntryKind::Invalidated { .. } => INVALIDATED,
         EntryKind::Sweep { .. } => SWEEP,
         EntryKind::Reached => REACHED,
         EntryKind::Fetched => FETCHED,
@@ -396,7 +398,9 @@ pub fn decode_entry(
         GAP => give(EntryKind::Gap {
             part: decode_value(input, PART_BYTES_MAX)?,
         }),
-INVALIDATED => give(EntryKind::Invalidated { part: decode_value(input, PART_BYTES_MAX)? }),
+        INVALIDATED => give(EntryKind::Invalidated {
+            part: decode_value(input, PART_BYTES_MAX)?,
+        }),
         RECENCY => give(EntryKind::Recency(EncodedRecency(decode_varint(input)?))),
         REACHED => give(EntryKind::Reached),
         FETCHED => give(EntryKind::Fetched),

@@ -81,7 +81,7 @@ impl Replication {
         if context.concerns_merge {
             match entry.kind {
                 EntryKind::Gap { part } => self.apply_gap_part(entry.range, part),
-EntryKind::Invalidated { part } => self.inherit_invalidations(entry.range, part),
+                EntryKind::Invalidated { part } => self.inherit_invalidations(entry.range, part),
                 _ => self.plan_late_copy(entry.range),
             }
         }

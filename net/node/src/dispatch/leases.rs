@@ -1,7 +1,7 @@
 //! What a core does about the read leases of hot keys: as their owner, and as a holder.
 //!
 //! ```text
-//! owner  --HOT-KEYS-->  all nodes     twice a second: these keys are worth copies
+//! owner  --HOT-KEYS-->  all nodes     twice a second: these keys are worth copies. Its heirs must answer before any lease
 //! owner  <----LEASE---  holder        while its clients read one of them
 //! owner  ---REVOKE--->  holder        before a write, which waits for the answer or the lease's end
 //! ```
@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use fulmar_cluster::{FormatLevel, NodeId};
+use fulmar_cluster::{FormatLevel, NodeId, Range};
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 use fulmar_engine::{Database, Key, Time};
 use fulmar_protocol::ReplySink;
@@ -24,6 +24,7 @@ use super::halt::{Attempt, Event};
 use super::prepare::Command;
 use super::waits::Wake;
 use crate::cluster::serving::Serving;
+use crate::cluster::view::View;
 use crate::config::HOT_COPY_MS_MAX;
 use crate::forward::forwards::Reply;
 use crate::forward::node_request::{NodeRequest, number};
@@ -48,6 +49,8 @@ pub(super) struct LeaseTraffic {
 }
 
 enum Asked {
+    /// To an heir of these ranges: their leases end by this time.
+    Offer(NodeId, Vec<Range>, Time),
     Lease(LeaseRequest),
     Revocation(Arc<ReadLease>),
     Copy(Fetch),
@@ -78,6 +81,12 @@ pub(super) fn for_each_written(
         }
     }
     is_free
+}
+
+/// Whether a node may get a range if its primary dies.
+fn is_heir(node: NodeId, range: Range, view: &View) -> bool {
+    let copies = view.topology().copies(range);
+    copies.replicas.is_empty() || copies.is_held_by(node)
 }
 
 impl Dispatcher<'_> {
@@ -142,30 +151,63 @@ impl Dispatcher<'_> {
         }
     }
 
-    fn offer(&mut self, shard: &mut Shard, ms: u64) {
-        let (now, mut words) = (self.now().time, Vec::new());
-        for hot in shard.offer_leases(Time(now.0 + OFFER_MS + ms)) {
+    fn offer(&mut self, shard: &Shard, ms: u64) {
+        let (now, mut words, mut ranges) = (self.now().time, Vec::new(), Vec::new());
+        for hot in shard.keys_to_offer() {
+            let key = self.placement.place(&hot.key).1.in_database(hot.database);
             if !self.is_only_one {
-                self.process.hot_board.list(
-                    &self.placement.place(&hot.key).1.in_database(hot.database),
-                    hot.load,
-                    now,
-                );
+                self.process.hot_board.list(&key, hot.load, now);
             }
+            ranges.extend(Range::from_index(key.plain_range()));
             words.extend([
                 hot.database.0.to_string().into_bytes(),
                 hot.load.to_string().into_bytes(),
                 hot.key.into(),
             ]);
         }
-        if !words.is_empty() && self.may_lease_to_others() {
-            let keys = &Vec::from_iter(words.iter().map(Vec::as_slice));
-            self.broadcast(
-                ConnectionId::HOT_KEYS,
-                &[NodeRequest::HotKeys { ms, keys }],
-                |_| true,
+        let Some(view) = self
+            .view()
+            .filter(|_| !words.is_empty() && self.may_lease_to_others())
+            .cloned()
+        else {
+            return;
+        };
+        let (keys, until) = (
+            &Vec::from_iter(words.iter().map(Vec::as_slice)),
+            Time(now.0 + OFFER_MS + ms),
+        );
+        for node in view.other_members().filter(|&node| view.is_heard(node)) {
+            let inherited = Vec::from_iter(
+                ranges
+                    .iter()
+                    .copied()
+                    .filter(|&range| is_heir(node, range, &view)),
             );
+            if let Some(part) = self.ask(
+                ConnectionId::HOT_KEYS,
+                node,
+                NodeRequest::HotKeys { ms, keys },
+            ) && !inherited.is_empty()
+            {
+                self.leases
+                    .asked
+                    .insert(part, Asked::Offer(node, inherited, until));
+            }
         }
+    }
+
+    /// By when a new lease of another node must end, if it may have one. Each heir knows that time, and would wait for it.
+    fn latest_end(&self, key: &Key<'_>) -> Option<Time> {
+        let (view, range) = self
+            .view()
+            .filter(|_| self.may_lease_to_others())
+            .zip(Range::from_index(key.plain_range()))?;
+        let end = Time(self.now().time.0 + u64::from(self.process.tuning.hot_copy_ms()));
+        view.other_members()
+            .filter(|&node| is_heir(node, range, view))
+            .try_fold(end, |end, heir| {
+                Some(end.min(self.process.hot_board.acknowledged_until(range, heir)?))
+            })
     }
 
     /// Without a quorum another node may have taken over.
@@ -187,14 +229,13 @@ impl Dispatcher<'_> {
         tokens: &mut Tokens<'_>,
         reply: &mut dyn ReplySink,
     ) {
-        let (now, ms) = (self.now(), self.process.tuning.hot_copy_ms().into());
+        let now = self.now();
         self.process.settle_intents((index, Some(key)), tokens, now);
         let shard = tokens.shard(index);
         shard.count_copy_reads(key, reads, now);
         let Some(lease) = self
-            .may_lease_to_others()
-            .then(|| shard.lease_to(holder, key, ms, now))
-            .flatten()
+            .latest_end(key)
+            .and_then(|until| shard.lease_to(holder, key, until, now))
         else {
             return reply.null();
         };
@@ -320,7 +361,11 @@ impl Dispatcher<'_> {
                 lease.end();
                 self.waits.wake_by(Wake::Disk, now.cluster_time());
             }
-            Asked::Revocation(_) => {}
+            Asked::Offer(heir, ranges, until) if bytes == b"+OK\r\n" => self
+                .process
+                .hot_board
+                .note_acknowledged(&ranges, heir, until),
+            Asked::Revocation(_) | Asked::Offer(..) => {}
             Asked::Copy(fetch) => {
                 _ = self
                     .hot_copies

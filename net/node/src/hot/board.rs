@@ -30,6 +30,8 @@ struct Listed {
     by_name: BTreeMap<(u8, Box<[u8]>), Listing>,
     /// What the primaries have said of their leases: by when all will have ended, and how long one lasts.
     by_range: BTreeMap<u16, (Time, u64)>,
+    /// The same time in the last offer of this node that each heir has acknowledged.
+    acknowledged: BTreeMap<(Range, NodeId), Time>,
 }
 
 struct Listing {
@@ -122,6 +124,17 @@ impl HotBoard {
         (now < until).then(|| until.min(Time(now.0 + ms)))
     }
 
+    /// An heir knows that this node's leases in these ranges may last until then.
+    pub(crate) fn note_acknowledged(&self, ranges: &[Range], heir: NodeId, until: Time) {
+        lock(&self.listed)
+            .acknowledged
+            .extend(ranges.iter().map(|&range| ((range, heir), until)));
+    }
+
+    pub(crate) fn acknowledged_until(&self, range: Range, heir: NodeId) -> Option<Time> {
+        lock(&self.listed).acknowledged.get(&(range, heir)).copied()
+    }
+
     /// Gives up this node's leases in a range.
     pub(crate) fn revoke(&self, range: u16, now: Time) {
         for one in lock(&self.listed)
@@ -139,6 +152,7 @@ impl HotBoard {
         let count = listed.by_name.len();
         listed.by_name.retain(|_, one| now < one.until);
         listed.by_range.retain(|_, &mut (until, _)| now < until);
+        listed.acknowledged.retain(|_, until| now < *until);
         if listed.by_name.len() < count {
             self.version.fetch_add(1, Ordering::Release);
         }

@@ -154,8 +154,6 @@ struct LeasedKey {
     barred_until: Time,
     /// The same for other nodes alone.
     local_until: Time,
-    /// The other nodes were told that no lease outlasts this.
-    offered_until: Time,
 }
 
 struct Holder {
@@ -176,7 +174,6 @@ impl LeasedKey {
             holders: Vec::new(),
             barred_until: Time(0),
             local_until: Time(0),
-            offered_until: Time(0),
         }
     }
 
@@ -353,12 +350,12 @@ impl Shard {
         one.current.as_ref().map(|(lease, _)| Arc::clone(lease))
     }
 
-    /// The same for another node, for at most `ms`.
+    /// The same for another node, at most until then.
     pub fn lease_to(
         &mut self,
         node: NodeId,
         key: &Key<'_>,
-        ms: u64,
+        until: Time,
         now: Now,
     ) -> Option<Arc<ReadLease>> {
         let own = self.lease_here(key, now)?;
@@ -367,9 +364,7 @@ impl Shard {
             .keys
             .iter_mut()
             .find(|one| one.is(key) && now.time >= one.local_until)?;
-        let until = Time(now.time.0 + ms)
-            .min(own.until())
-            .min(one.offered_until);
+        let until = until.min(own.until());
         let lease = (now.time < until).then(|| ReadLease::new(own.id, own.has_deadline, until))?;
         one.holders
             .retain(|holder| holder.node != node || holder.lease.until() > until);
@@ -381,19 +376,16 @@ impl Shard {
         Some(lease)
     }
 
-    /// The keys that are worth copies. Other nodes can have leases of them that end by this time.
-    pub fn offer_leases(&mut self, until: Time) -> Vec<HotKey> {
-        let mut hot = Vec::from_iter(self.hot_keys.worth_copies());
-        hot.retain(|hot| {
+    /// The keys that are worth copies.
+    pub fn keys_to_offer(&self) -> Vec<HotKey> {
+        let is_wanted = |hot: &HotKey| {
             let key = self.cache.key(&hot.key).in_database(hot.database);
-            let one = self
-                .leases
+            self.leases
                 .keys
-                .iter_mut()
-                .find(|one| one.is_wanted && one.is(&key));
-            one.map(|one| one.offered_until = until).is_some()
-        });
-        hot
+                .iter()
+                .any(|one| one.is_wanted && one.is(&key))
+        };
+        self.hot_keys.worth_copies().filter(is_wanted).collect()
     }
 
     /// Follows the hot keys, and ends the leases of keys that were evicted. True if there is a new key to offer. To be called at every tick.
@@ -493,8 +485,9 @@ mod tests {
             },
             now,
         );
-        shard.offer_leases(Time(ms + 900));
-        shard.lease_to(NodeId(2), &key, 250, now).is_some()
+        shard
+            .lease_to(NodeId(2), &key, Time(now.time.0 + 250), now)
+            .is_some()
     }
 
     fn leased_at_2000() -> Shard {

@@ -5,8 +5,8 @@
 
 use super::MergeStore;
 use super::changed_keys::{ChangedKeys, Forgotten, KeyChange, RecordCursor, Scope};
-use crate::message::Field;
 use super::dropping::swept_change;
+use crate::message::Field;
 use crate::replication::copy::RangeCopy;
 use crate::replication::limits::DISCARDED_MAX;
 use crate::replication::{LogKind, LogOffset, PrimaryTerm, Replication, Write};
@@ -33,7 +33,10 @@ impl Invalidations {
 
 impl RangeCopy {
     /// The next part for a follower.
-    pub(in crate::replication) fn read_unsaved(&self, cursor: &mut RecordCursor) -> Option<Vec<u8>> {
+    pub(in crate::replication) fn read_unsaved(
+        &self,
+        cursor: &mut RecordCursor,
+    ) -> Option<Vec<u8>> {
         let (epoch, unsaved) = self.branch.zip(self.unsaved.as_ref())?;
         let records @ [_, ..] = unsaved.keys.read(cursor) else {
             return None;
@@ -126,7 +129,10 @@ impl Replication {
         if Epoch::read(&mut part).is_ok_and(|epoch| epoch >= self.epoch)
             && let Some(copy) = self.copies.get_mut(range)
         {
-            let keys = &mut copy.unsaved.get_or_insert_with(|| Invalidations::after(copy.seq)).keys;
+            let keys = &mut copy
+                .unsaved
+                .get_or_insert_with(|| Invalidations::after(copy.seq))
+                .keys;
             let before = keys.heap_bytes();
             KeyChange::decode_all(part).for_each(|change| keys.insert(change));
             self.merges.tracked_bytes += keys.heap_bytes().saturating_sub(before);

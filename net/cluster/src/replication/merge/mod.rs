@@ -23,8 +23,8 @@ mod tracking;
 
 use std::collections::{BTreeMap, VecDeque};
 
-pub use changed_keys::{Forgotten, KeyChange, Reach, Scope};
 pub(super) use changed_keys::RecordCursor;
+pub use changed_keys::{Forgotten, KeyChange, Reach, Scope};
 pub(super) use dropping::{names_where, swept_names};
 pub(super) use gaps::{GapCursor, Gaps, Point};
 pub(super) use invalidations::Invalidations;

@@ -85,7 +85,7 @@ impl Followed {
             sync: None,
             sample: None,
             gaps_cursor: GapCursor::default(),
-invalidations_cursor: RecordCursor::default(),
+            invalidations_cursor: RecordCursor::default(),
         }
     }
 

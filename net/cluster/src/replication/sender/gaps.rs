@@ -26,11 +26,27 @@ impl FollowerSender {
                 continue;
             };
             let term = followed.term;
-            while !batch.is_full() && let Some(part) = copy.gaps.read(&mut followed.gaps_cursor) {
-                batch.push(range, term, Seq(0), EntryKind::Gap { part: &part }, part.len());
+            while !batch.is_full()
+                && let Some(part) = copy.gaps.read(&mut followed.gaps_cursor)
+            {
+                batch.push(
+                    range,
+                    term,
+                    Seq(0),
+                    EntryKind::Gap { part: &part },
+                    part.len(),
+                );
             }
-            while !batch.is_full() && let Some(part) = copy.read_unsaved(&mut followed.invalidations_cursor) {
-                batch.push(range, term, Seq(0), EntryKind::Invalidated { part: &part }, part.len());
+            while !batch.is_full()
+                && let Some(part) = copy.read_unsaved(&mut followed.invalidations_cursor)
+            {
+                batch.push(
+                    range,
+                    term,
+                    Seq(0),
+                    EntryKind::Invalidated { part: &part },
+                    part.len(),
+                );
             }
             if batch.is_full() {
                 self.gap_news = Some(ranges.clone());

@@ -122,7 +122,7 @@ impl Source {
                 is_kept
             }
             EntryKind::Gap { .. } => return context.concerns_merge = !copy.is_late(),
-EntryKind::Invalidated { .. } => return context.concerns_merge = true,
+            EntryKind::Invalidated { .. } => return context.concerns_merge = true,
             EntryKind::Sweep { .. } if !copy.is_following() => return,
             EntryKind::Sweep { record } => return context.sweep(entry, record),
             EntryKind::Follow => {
