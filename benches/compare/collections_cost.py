@@ -70,7 +70,8 @@ SHAPES = (
     Shape("hashes of 4 fields of 200 B", "hash", 4, 7, 200, share=0.4),
     Shape("one hash", "hash", 0, 10, 20),
     Shape("sets of 1,000", "set", 1000, 16, 0),
-    Shape("one list", "list", 0, 0, 20),
+    # Long enough that the 4 MiB which Fulmar makes resident ahead of their use don't decide the result.
+    Shape("one list", "list", 0, 0, 20, share=10),
     Shape("one sorted set", "zset", 0, 16, 0),
     Shape("sorted sets of 50", "zset", 50, 16, 0),
 )

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Compares the server CPU of all commands on data with that of Redis 8 and Valkey 9, at three sizes.
+Those that work on whole collections also get a million elements.
 
     sweep.py --chart docs/reference/sweep.svg           all rows; fails if the server has a command that no row has
     sweep.py --only PF --sizes 1000           some of them
@@ -21,10 +22,11 @@ from typing import Any, NamedTuple
 
 import peers
 import sweep_rows
-from collections_cost import ROOT, Connection, Server, cpu_ns, encode, send, serving
+from collections_cost import ROOT, Connection, Server, batches, cpu_ns, encode, send, serving
 
 CATEGORIES = ("string", "bitmap", "hyperloglog", "keyspace", "hash", "set", "sortedset", "list", "stream", "geo")
 DEPTH_MAX, PIPELINES_COUNT, KEYS_COUNT, END = 64, 8, 1_000, b"the end"
+HUGE_SIZE = 1_000_000
 
 
 class Result(NamedTuple):
@@ -48,6 +50,16 @@ def contents(size: int) -> Iterator[Any]:
     yield from (["ZADD", "u", f"{1_800_000_000 + number}.123", f"m{number}"] for number in range(size))
     yield from (["XADD", "x", number + 1, "f", "value"] for number in range(size))
     yield from (["XGROUP", "CREATE", "x", "g", 0], ["XREADGROUP", "GROUP", "g", "c", "COUNT", 10, "STREAMS", "x", ">"])
+
+
+def huge_contents(size: int) -> Iterator[Any]:
+    """The same for the rows in HUGE."""
+    yield ["FLUSHALL"]
+    for numbers in batches(random.Random(size).sample(range(size), size)):
+        yield from (["RPUSH", "l", *numbers], ["HSET", "h", *(word for number in numbers for word in (f"f{number}", "value"))])
+        for plain, scored, shift in ("s", "z", 0), ("t", "y", size // 2):
+            yield ["SADD", plain, *(f"m{number + shift}" for number in numbers)]
+            yield ["ZADD", scored, *(word for number in numbers for word in (number, f"m{number + shift}"))]
 
 
 class Subject(NamedTuple):
@@ -104,7 +116,7 @@ def require_all_commands(link: Connection) -> None:
 def sweep(subjects: list[Subject], table: dict[str, list[str]], size: int, options: argparse.Namespace) -> Iterator[Result]:
     chosen = [(family, row) for family, rows in table.items() for row in rows if any(part in row or part == family for part in options.only)]
     for subject in subjects if chosen else []:
-        send(subject.link, contents(size), 1_000)
+        send(subject.link, (huge_contents if table is sweep_rows.HUGE else contents)(size), 1_000)
     for family, row in chosen:
         prepared = [(subject, subject.prepare(row, size)) for subject in subjects]
         depth = min(DEPTH_MAX, math.ceil(4_000 / max(1, min(subject.measure(rows, 1, 0) for subject, rows in prepared))))
@@ -139,7 +151,7 @@ def chart(results: list[Result]) -> Iterator[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--fulmar", default=str(ROOT / "target/release/fulmar"))
-    parser.add_argument("--sizes", type=int, nargs="+", default=[10, 1_000, 50_000])
+    parser.add_argument("--sizes", type=int, nargs="+", default=[10, 1_000, 50_000, HUGE_SIZE])
     parser.add_argument("--only", nargs="+", default=[""], help="these families, and the rows that contain one of these")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=0.015, help="of a round")
@@ -152,7 +164,7 @@ def main() -> None:
         os.sched_setaffinity(0, {1})
         require_all_commands(subjects[-1].link)
         print(f"| microseconds | {' | '.join(peers.NEWEST)} | Fulmar | of the better one |")
-        tables = [(sweep_rows.UNSIZED, KEYS_COUNT), *((sweep_rows.SIZED, size) for size in options.sizes)]
+        tables = [(sweep_rows.UNSIZED, KEYS_COUNT), *((sweep_rows.SIZED if size < HUGE_SIZE else sweep_rows.HUGE, size) for size in options.sizes)]
         results = [result for table, size in tables for result in sweep(subjects, table, size, options)]
     ratios = [result.ratio for result in results]
     print(f"{len(ratios)} rows, {sum(ratio > 1 for ratio in ratios)} above 1.0x, geometric mean {statistics.geometric_mean(ratios):.2f}x")

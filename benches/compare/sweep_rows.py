@@ -83,6 +83,14 @@ SIZED = {
     ],
 }
 
+# Fulmar executes these in steps. They have only h, s, t, z, y and l.
+HUGE = {
+    "hashes": rows("HGETALL h | COPY h d REPLACE"),
+    "sets": rows("SUNIONSTORE d s t | SINTERSTORE d s t | SDIFFSTORE d s t"),
+    "sorted sets": rows("ZUNIONSTORE d 2 z y | ZINTERSTORE d 2 z y | ZINTERCARD 2 z y | ZRANGESTORE d z 0 -1 | COPY z d REPLACE"),
+    "lists": rows("LRANGE l 0 -1 | SORT l STORE d"),
+}
+
 # The commands on data that have no row.
 LEFT_OUT = {
     "no peer has them": "getitem setitem delitem guard incrmany hincrmany mcget mctouch mcset mcdel mcincr mcdump mcflush delmatch receipt",
