@@ -71,7 +71,9 @@ pub use cache::{
     Cache, Chain, Draft, Editor, End, Guide, Idleness, Lag, Lease, LongReadId, Need, PackedCopy,
     Progress, Put, Reclaim, Rooms, SAMPLED_STRING_BYTES_MAX, SWEEP_MEMORY_DIVISOR, Supply, Traffic,
 };
-pub use collection::{Collection, CollectionType, Direction, Element, FieldDeadline, Text};
+pub use collection::{
+    Collection, CollectionType, Direction, Element, FieldDeadline, Text, key_of_score,
+};
 pub use compression::{Codebook, Compressed, Compressor, Dictionary, Effort, shrinks_to};
 pub use config::{ARENA_BYTES_MAX, Config, ConfigError};
 pub use error::{IncrError, StoreError};

@@ -58,6 +58,14 @@ pub(crate) fn score_of(value: &[u8]) -> f64 {
     value.first_chunk().copied().map_or(0.0, f64::from_le_bytes)
 }
 
+/// A number with the order of the score, in which both zeros are equal.
+#[inline]
+#[must_use]
+pub fn key_of_score(score: f64) -> u64 {
+    let bits = (score + 0.0).to_bits();
+    bits ^ ((bits.cast_signed() >> 63).cast_unsigned() | 1 << 63)
+}
+
 /// Bytes of an element. Long ones lie in several pieces.
 #[derive(Clone, Copy)]
 pub struct Text<'a> {

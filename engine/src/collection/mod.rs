@@ -10,7 +10,7 @@ pub(crate) mod tree;
 mod view;
 
 pub(crate) use element::score_of;
-pub use element::{Element, Text};
+pub use element::{Element, Text, key_of_score};
 pub(crate) use field_deadline::DEADLINE_BYTES;
 pub use field_deadline::FieldDeadline;
 pub(crate) use packed::{Found, Packed, PackedBuffer};

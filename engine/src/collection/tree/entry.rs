@@ -13,7 +13,7 @@
 //! A stub stands for an element that is too long for a leaf. Its name and its field's value are a *blob*: a chain of
 //! segments that is never changed.
 
-use crate::collection::element::{SCORE_BYTES, score_of};
+use crate::collection::element::{SCORE_BYTES, key_of_score, score_of};
 use crate::collection::{CollectionType, DEADLINE_BYTES, Element, FieldDeadline, Text};
 use crate::key::KeyHasher;
 use crate::short;
@@ -84,13 +84,6 @@ impl Format {
             Self::Index => hash >> 32,
         }
     }
-}
-
-/// A number with the order of the score, in which both zeros are equal.
-#[inline]
-pub(super) fn key_of_score(score: f64) -> u64 {
-    let bits = (score + 0.0).to_bits();
-    bits ^ ((bits.cast_signed() >> 63).cast_unsigned() | 1 << 63)
 }
 
 /// These bits are a part of the index's key, and too low to be alike within a leaf.

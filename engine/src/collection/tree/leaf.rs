@@ -9,13 +9,12 @@
 use std::hint::select_unpredictable;
 use std::ops::Range;
 
-use super::entry::key_of_score;
 use super::entry::{
     Entry, Format, INDEX_ENTRY_BYTES, INLINE_BYTES_MAX, NewEntry, STUB_BYTES, tag_of,
 };
 use super::window::{self, WINDOW_BYTES};
 use crate::collection::Direction;
-use crate::collection::element::score_of;
+use crate::collection::element::{key_of_score, score_of};
 use crate::item::Meta;
 use crate::limits::NODE_BYTES;
 use crate::slab::{Handle, Plain};

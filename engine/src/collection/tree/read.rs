@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 
-use super::entry::{Entry, Format, NewEntry, key_of_score};
+use super::entry::{Entry, Format, NewEntry};
 use super::inner::Inner;
 use super::leaf::Leaf;
 use crate::collection::Text;
+use crate::collection::key_of_score;
 use crate::collection::{CollectionType, Direction, Element};
 use crate::item::{Extensions, Segments};
 use crate::key::KeyHasher;

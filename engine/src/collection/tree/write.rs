@@ -107,7 +107,12 @@ impl TreeMut<'_> {
         let (tree, score) = (self.read(), score_of(entry.value));
         // Times as scores, and copies, come in their order.
         Some(tree.end())
-            .filter(|&end| tree.key_before(end) < Some(entry.key()))
+            .filter(|&end| {
+                end.index.checked_sub(1).is_none_or(|index| {
+                    tree.element_at(Place { index, ..end })
+                        .is_before(score, entry.name)
+                })
+            })
             .unwrap_or_else(|| {
                 tree.seek(
                     Some(entry.key()),

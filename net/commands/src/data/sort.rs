@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use fulmar_engine::Direction;
+use fulmar_engine::{Direction, key_of_score};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_shard::Target;
@@ -11,7 +11,7 @@ use fulmar_shard::{CollectionType, Expiry, KeyEvent, Purpose, Value};
 use super::collections::hashes::live_field;
 use super::collections::score::score;
 use super::has_word;
-use super::steps::{Pause, TextId, Texts};
+use super::steps::{AHEAD_COUNT, Pause, TextId, Texts, key_of_text};
 use crate::arguments::{integer, is};
 use crate::table::declare::*;
 
@@ -63,8 +63,10 @@ struct Sort<'a> {
 #[derive(Clone, Copy)]
 struct Item {
     name: TextId,
-    number: f64,
-    text: Option<TextId>,
+    /// It has the order of the number, or roughly that of the text. A missing text has 0.
+    key: u64,
+    /// What `BY` has found for `ALPHA`.
+    text: TextId,
 }
 
 /// The hash tag of a key, or of all keys that a pattern makes.
@@ -117,16 +119,16 @@ impl<'a> Sort<'a> {
 impl Item {
     #[inline(always)]
     fn order(&self, other: &Self, texts: &Texts) -> Ordering {
-        let by_text = || match (self.text, other.text) {
-            (Some(one), Some(other)) => texts.compare(one, other),
-            (one, other) => one.is_some().cmp(&other.is_some()),
-        };
-        match self.number.partial_cmp(&other.number) {
-            Some(Ordering::Equal) | None => {
-                by_text().then_with(|| texts.compare(self.name, other.name))
-            }
-            Some(order) => order,
-        }
+        self.key
+            .cmp(&other.key)
+            .then_with(|| self.order_by_texts(other, texts))
+    }
+
+    #[inline(never)]
+    fn order_by_texts(&self, other: &Self, texts: &Texts) -> Ordering {
+        texts
+            .compare(self.text, other.text)
+            .then_with(|| texts.compare(self.name, other.name))
     }
 }
 
@@ -145,13 +147,16 @@ impl Finder<'_, '_> {
             .by
             .map(|pattern| self.find(pattern, name))
             .transpose()?;
-        if sort.is_by_text {
-            item.text = found.flatten().map(|text| texts.push(&text));
-        } else if let Some(text) = found.as_ref().map_or(Some(name), Option::as_deref) {
-            let number = score(text).ok().or_else(|| text.is_empty().then_some(0.0));
-            item.number = number.ok_or(CommandError::Other(
-                "One or more scores can't be converted into double",
-            ))?;
+        let weight = found.as_ref().map_or(Some(name), Option::as_deref);
+        item.key = match weight {
+            _ if sort.is_by_text => weight.map_or(0, |text| key_of_text(text).max(1)),
+            None | Some([]) => key_of_score(0.0),
+            Some(text) => key_of_score(score(text).map_err(|_| {
+                CommandError::Other("One or more scores can't be converted into double")
+            })?),
+        };
+        if let Some(Some(text)) = found.filter(|_| sort.is_by_text) {
+            item.text = texts.push(&text);
         }
         Ok(())
     }
@@ -235,11 +240,12 @@ fn elements(
         .reserve_for(key, 3 * bytes + len * ELEMENT_BYTES, purpose)?;
     call.keys.entry(key).read_collection(kind, |_| ())?;
     let mut items = Vec::with_capacity(len);
+    texts.0.reserve(bytes);
     call.keys.visit(key, (0..len, Direction::Forward), |one| {
         items.push(Item {
             name: texts.push(&one.name.bytes()),
-            number: 0.0,
-            text: None,
+            key: 0,
+            text: TextId::default(),
         });
         true
     })?;
@@ -274,15 +280,16 @@ fn execute(call: &mut Call<'_>, may_store: bool) -> Replied {
     }
     // A set has no order of its own.
     if !sort.is_unsorted || kind == CollectionType::Set {
-        finder
-            .call
-            .keys
-            .sort(&mut items, |one, other| one.order(other, &texts))?;
+        finder.call.keys.sort(
+            &mut items,
+            #[inline(always)]
+            |one, other| one.order(other, &texts),
+        )?;
     }
     let (offset, count) = sort.limit.unwrap_or((0, -1));
     let chosen =
         (offset.try_into().unwrap_or(0)..items.len()).take(count.try_into().unwrap_or(usize::MAX));
-    let mut values = Vec::new();
+    let mut values = Vec::with_capacity(chosen.len());
     for index in chosen {
         let item = items[if sort.is_descending {
             items.len() - 1 - index
@@ -316,9 +323,10 @@ fn deliver(
         let count = call
             .keys
             .store_collection(target, list, Some(KeyEvent::SortStore), |new| {
-                new.for_each(values.iter().enumerate(), |edit, (rank, value)| {
-                    edit.insert(rank, texts.get(value.unwrap_or_default()))
-                })?;
+                new.for_each(
+                    texts_of(&values, &texts).enumerate(),
+                    |edit, (rank, value)| edit.insert(rank, value.unwrap_or_default()),
+                )?;
                 new.keys.free(values).and_then(|()| new.keys.free(texts.0))
             })?;
         return call.reply_count(count);
@@ -329,11 +337,24 @@ fn deliver(
     })?;
     call.require_reader_room(bytes)?;
     call.reply.array(values.len());
-    call.keys.for_each(&values, |value| match *value {
-        Some(value) => call.reply.bulk(texts.get(value)),
-        None => call.reply.null(),
-    })?;
+    call.keys
+        .for_each(texts_of(&values, &texts), |value| match value {
+            Some(value) => call.reply.bulk(value),
+            None => call.reply.null(),
+        })?;
     call.keys
         .free(values)
         .and_then(|()| call.keys.free(texts.0))
+}
+
+fn texts_of<'a>(
+    values: &'a [Option<TextId>],
+    texts: &'a Texts,
+) -> impl Iterator<Item = Option<&'a [u8]>> {
+    values.iter().enumerate().map(|(index, value)| {
+        if let Some(&Some(later)) = values.get(index + AHEAD_COUNT) {
+            texts.prefetch(later);
+        }
+        value.map(|value| texts.get(value))
+    })
 }

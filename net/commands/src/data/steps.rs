@@ -1,7 +1,9 @@
 //! Work on a command's own long lists, in steps between which it may pause.
 
 use std::cmp::Ordering;
+use std::hint::select_unpredictable;
 
+use fulmar_engine::Intent;
 use fulmar_shard::Keyspace;
 
 use crate::call::Replied;
@@ -11,6 +13,9 @@ const FREED_BYTES: usize = 2 << 20;
 
 /// Comparing or moving this many items is one unit of work.
 const ITEMS_PER_WORK: usize = 4;
+
+/// A loop with random accesses starts to load the memory for so many items ahead.
+pub(super) const AHEAD_COUNT: usize = 8;
 
 pub(super) trait Pause {
     /// The most work between two pauses.
@@ -34,45 +39,36 @@ pub(super) trait Pause {
         Ok(())
     }
 
-    /// A stable merge sort.
-    fn sort<T: Copy>(&mut self, items: &mut Vec<T>, order: impl Fn(&T, &T) -> Ordering) -> Replied {
-        let (mut width, mut merged) = (self.step_work().saturating_mul(ITEMS_PER_WORK), Vec::new());
-        for run in items.chunks_mut(width) {
-            run.sort_by(&order);
+    /// A stable merge sort. Long stretches that are in order save it passes.
+    fn sort<T: Copy>(
+        &mut self,
+        items: &mut Vec<T>,
+        order: impl Fn(&T, &T) -> Ordering + Copy,
+    ) -> Replied {
+        let width = self.step_work().saturating_mul(ITEMS_PER_WORK);
+        // Where each run but the last ends.
+        let (mut ends, mut merged, len) = (Vec::new(), Vec::new(), items.len());
+        for start in (0..len).step_by(width) {
+            items[start..start + width.min(len - start)].sort_by(order);
+            if start > 0 && order(&items[start], &items[start - 1]).is_lt() {
+                ends.push(start);
+            }
             self.pause()?;
         }
-        while width < items.len() {
+        while !ends.is_empty() {
             merged.clear();
-            merged.reserve_exact(items.len());
-            for pair in items.chunks(2 * width) {
-                let (mut left, mut right) = pair.split_at(width.min(pair.len()));
-                if left
-                    .last()
-                    .zip(right.first())
-                    .is_none_or(|(last, next)| order(last, next).is_le())
-                {
-                    self.for_each(pair.chunks(16 * ITEMS_PER_WORK), |some| {
-                        merged.extend_from_slice(some);
-                    })?;
+            merged.reserve_exact(len);
+            let mut next_ends = ends.iter().copied();
+            while merged.len() < len {
+                let [middle, end] = [(); 2].map(|()| next_ends.next().unwrap_or(len));
+                let mut runs = [&items[merged.len()..middle], &items[middle..end]];
+                while merged.len() < end {
+                    runs = merge_some(runs, width, &mut merged, order);
                     self.pause()?;
-                    continue;
                 }
-                self.for_each(0..pair.len(), |_| {
-                    let is_right = right.first().is_some_and(|next| {
-                        left.first().is_none_or(|other| order(next, other).is_lt())
-                    });
-                    merged.extend(
-                        if is_right {
-                            right.split_off_first()
-                        } else {
-                            left.split_off_first()
-                        }
-                        .copied(),
-                    );
-                })?;
             }
+            ends = ends.into_iter().skip(1).step_by(2).collect();
             std::mem::swap(items, &mut merged);
-            width *= 2;
         }
         self.free(merged)
     }
@@ -85,6 +81,41 @@ pub(super) trait Pause {
             self.pause()?;
         }
         Ok(())
+    }
+}
+
+/// Moves at most `count` items from two runs to `merged`, and returns the rest of the runs.
+fn merge_some<'a, T: Copy>(
+    [left, right]: [&'a [T]; 2],
+    count: usize,
+    merged: &mut Vec<T>,
+    order: impl Fn(&T, &T) -> Ordering,
+) -> [&'a [T]; 2] {
+    if let [rest, []] | [[], rest] = [left, right] {
+        let (some, rest) = rest.split_at(count.min(rest.len()));
+        merged.extend_from_slice(some);
+        return [rest, &[]];
+    }
+    let (mut left_count, mut right_count) = (0, 0);
+    while left_count + right_count < count
+        && let (Some(one), Some(other)) = (left.get(left_count), right.get(right_count))
+    {
+        let is_right = order(other, one).is_lt();
+        merged.push(*select_unpredictable(is_right, other, one));
+        left_count += usize::from(!is_right);
+        right_count += usize::from(is_right);
+    }
+    [&left[left_count..], &right[right_count..]]
+}
+
+/// A number that orders texts by their first eight bytes. Sorting by it rarely has to look at the texts.
+#[inline]
+pub(super) fn key_of_text(text: &[u8]) -> u64 {
+    match text.first_chunk() {
+        Some(&first) => u64::from_be_bytes(first),
+        None => text
+            .iter()
+            .rfold(0, |key, &byte| key >> 8 | u64::from(byte) << 56),
     }
 }
 
@@ -126,6 +157,11 @@ impl Texts {
     }
 
     #[inline]
+    pub(super) fn prefetch(&self, id: TextId) {
+        Intent::Read.get(self.0.as_ptr().wrapping_add(id.start), 1);
+    }
+
+    #[inline(never)]
     pub(super) fn compare(&self, one: TextId, other: TextId) -> Ordering {
         fulmar_engine::short::compare(self.get(one), self.get(other))
     }
@@ -153,9 +189,31 @@ mod tests {
     }
 
     #[test]
+    fn keys_have_the_order_of_their_texts() {
+        let texts = [
+            "",
+            "\0a",
+            "a",
+            "aaaaaaa",
+            "aaaaaaaaz",
+            "aaaaaaab",
+            "ab",
+            "b",
+        ];
+        assert!(
+            texts
+                .map(|text| key_of_text(text.as_bytes()))
+                .is_sorted_by(|one, next| one < next)
+        );
+    }
+
+    #[test]
     fn sorting_in_steps_is_stable() {
-        for len in 0..200 {
-            let mut items: Vec<_> = (0..len).map(|index| (index * 7_919 % 13, index)).collect();
+        for (len, period) in (0..200).flat_map(|len| [13, 36, 50, 200].map(|period| (len, period)))
+        {
+            let mut items: Vec<_> = (0..len)
+                .map(|index| (index * 1_801 % period, index))
+                .collect();
             let (mut expected, mut pauses) = (items.clone(), Counting(0));
             expected.sort_unstable();
             pauses

@@ -298,12 +298,15 @@ impl<'a> Algebra<'a> {
             result.compact(operands)?;
         }
         if self.operation == Operation::Union {
-            if result.len() > PACKED_ELEMENTS_MAX
-                && let Some(hasher) = operands.hasher()
+            match (result.len() > PACKED_ELEMENTS_MAX)
+                .then(|| operands.hasher())
+                .flatten()
             {
-                result.hash_names(&hasher, operands)?;
+                Some(hasher) if self.kind == SortedSet => {
+                    result.unite(&hasher, aggregate, operands)?;
+                }
+                hasher => result.sort_by_name(hasher.as_ref(), aggregate, operands)?,
             }
-            result.sort_by_name(aggregate, operands)?;
         }
         if self.kind == SortedSet && !matches!(self.output, Output::Count(_)) {
             result.sort_by_score(operands)?;

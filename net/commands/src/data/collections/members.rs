@@ -1,22 +1,30 @@
 //! Members with their scores outside of the shards: what is made of several keys, or stored under another.
 
-use fulmar_engine::KeyHasher;
+use fulmar_engine::{Intent, KeyHasher, key_of_score};
 use fulmar_shard::Target;
 use fulmar_shard::{Direction, Element, Expiry, Keyspace, Purpose, Value, ValueSink};
 
 use super::reply::Shown;
 use super::*;
-use crate::data::steps::{Pause, TextId, Texts};
+use crate::data::steps::{AHEAD_COUNT, Pause, TextId, Texts, key_of_text};
 
 /// The score of a member of a plain set.
 pub(super) const SCORE_IN_SET: f64 = 1.0;
 
 #[derive(Clone, Copy, Debug)]
 struct Member {
-    /// Of the name, if the members are to have the order of a large set.
-    hash: u64,
+    /// What it was last sorted or looked up by. Names decide among equal keys.
+    key: u64,
     name: TextId,
     score: f64,
+}
+
+impl Member {
+    /// Both keys must be of the names.
+    #[inline]
+    fn has_name_of(&self, other: &Self, names: &Texts) -> bool {
+        self.key == other.key && names.compare(self.name, other.name).is_eq()
+    }
 }
 
 /// A list of members.
@@ -69,7 +77,7 @@ impl Members {
 
     pub(super) fn push(&mut self, name: &[u8], score: f64) {
         self.members.push(Member {
-            hash: 0,
+            key: 0,
             name: self.names.push(name),
             score,
         });
@@ -86,8 +94,14 @@ impl Members {
     pub(super) fn iter_from(&self, index: usize) -> impl Iterator<Item = (&[u8], f64)> {
         self.members
             .iter()
+            .enumerate()
             .skip(index)
-            .map(|one| (self.names.get(one.name), one.score))
+            .map(|(index, one)| {
+                if let Some(later) = self.members.get(index + AHEAD_COUNT) {
+                    self.names.prefetch(later.name);
+                }
+                (self.names.get(one.name), one.score)
+            })
     }
 
     /// Their names, and their scores to be changed. One that becomes NaN is dropped by [`compact`](Self::compact).
@@ -107,28 +121,73 @@ impl Members {
         Ok(())
     }
 
-    /// Makes [`sort_by_name`](Self::sort_by_name) give them the order of a large set. Those from such sets need only be merged then.
-    pub(super) fn hash_names(&mut self, hasher: &KeyHasher, steps: &mut impl Pause) -> Replied {
+    fn set_keys(&mut self, key_of: impl Fn(&[u8], f64) -> u64, steps: &mut impl Pause) -> Replied {
         steps.for_each(&mut self.members, |one| {
-            one.hash = hasher.hash(self.names.get(one.name));
+            one.key = key_of(self.names.get(one.name), one.score);
         })
     }
 
-    /// Sorts them by name, and lets `combine` make one score of those with the same, in their order so far.
-    pub(super) fn sort_by_name(
+    fn sort(&mut self, steps: &mut impl Pause) -> Replied {
+        steps.sort(
+            &mut self.members,
+            #[inline(always)]
+            |one, other| {
+                one.key
+                    .cmp(&other.key)
+                    .then_with(|| self.names.compare(one.name, other.name))
+            },
+        )
+    }
+
+    /// Lets `combine` make one score of those with the same name. They keep their order, which is mostly that of their scores.
+    pub(super) fn unite(
         &mut self,
+        hasher: &KeyHasher,
         combine: fn(f64, f64) -> f64,
         steps: &mut impl Pause,
     ) -> Replied {
-        let (names, members, mut last) = (&self.names, &mut self.members, 0);
-        steps.sort(members, |one, other| {
-            one.hash
-                .cmp(&other.hash)
-                .then_with(|| names.compare(one.name, other.name))
+        self.set_keys(|name, _| hasher.hash(name), steps)?;
+        let Self { names, members } = self;
+        // Each slot has an index plus one. So the table begins as untouched memory, and no step has to clear it.
+        let (mut slots, mut count) = (vec![0_usize; (2 * members.len()).next_power_of_two()], 0);
+        let mask = slots.len() - 1;
+        #[expect(clippy::cast_possible_truncation, reason = "it is a hash")]
+        let home_of = |one: &Member| one.key as usize & mask;
+        steps.for_each(0..members.len(), |index| {
+            if let Some(later) = members.get(index + AHEAD_COUNT) {
+                Intent::Write.get(&raw const slots[home_of(later)], 1);
+            }
+            let (next, mut slot) = (members[index], home_of(&members[index]));
+            while let Some(kept) = slots[slot].checked_sub(1).map(|index| &mut members[index]) {
+                if kept.has_name_of(&next, names) {
+                    return kept.score = combine(kept.score, next.score);
+                }
+                slot = (slot + 1) & mask;
+            }
+            members[count] = next;
+            count += 1;
+            slots[slot] = count;
         })?;
+        members.truncate(count);
+        steps.free(slots)
+    }
+
+    /// The same, but sorts them by name. With a hasher they get the order of a large set, so those from such sets are only merged.
+    pub(super) fn sort_by_name(
+        &mut self,
+        hasher: Option<&KeyHasher>,
+        combine: fn(f64, f64) -> f64,
+        steps: &mut impl Pause,
+    ) -> Replied {
+        self.set_keys(
+            |name, _| hasher.map_or_else(|| key_of_text(name), |hasher| hasher.hash(name)),
+            steps,
+        )?;
+        self.sort(steps)?;
+        let (names, members, mut last) = (&self.names, &mut self.members, 0);
         steps.for_each(1..members.len(), |index| {
             let (kept, next) = (members[last], members[index]);
-            if kept.hash == next.hash && names.compare(kept.name, next.name).is_eq() {
+            if kept.has_name_of(&next, names) {
                 members[last].score = combine(kept.score, next.score);
             } else {
                 last += 1;
@@ -149,10 +208,8 @@ impl Members {
 
     /// Gives them the order of a sorted set.
     pub(super) fn sort_by_score(&mut self, steps: &mut impl Pause) -> Replied {
-        steps.sort(&mut self.members, |one, other| {
-            let by_score = (one.score + 0.0).total_cmp(&(other.score + 0.0));
-            by_score.then_with(|| self.names.compare(one.name, other.name))
-        })
+        self.set_keys(|_, score| key_of_score(score), steps)?;
+        self.sort(steps)
     }
 
     pub(super) fn reply(

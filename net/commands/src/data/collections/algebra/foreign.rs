@@ -199,7 +199,7 @@ impl Combination {
                 },
             );
         }
-        members.sort_by_name(sum, &mut AtOnce).ok()?;
+        members.sort_by_name(None, sum, &mut AtOnce).ok()?;
         reply.is_empty().then_some(members)
     }
 
