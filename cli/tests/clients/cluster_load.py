@@ -1,7 +1,7 @@
 """An open-loop cluster load that validates every reply.
 
 `Load` is a separate process (cluster_load_loop.py) that sends requests at a fixed rate, whatever the cluster
-does: 80 % GET, 20 % SET, some of the SETs followed by WAIT 1. Every value names its key and carries a
+does: 80 % GET, 20 % SET, some of the SETs followed by WAIT. Every value names its key and carries a
 counter, and only this process writes the keys, so each reply is validated on arrival:
 
 - never another key's value, nor a counter that was not sent yet;
@@ -122,7 +122,7 @@ class Load:
     """The load's process, seen from the check; use it as a context manager."""
 
     def __init__(self, cluster, seed, rate=2000, ranges=40, keys_per_range=5, plain=False,
-                 waited_share=0.2, value_bytes=100, nodes=None):
+                 waited_share=0.2, value_bytes=100, nodes=None, replicas=1):
         slots = cluster.slots()
         self.ranges = spread_ranges(slots, ranges)
         self.owners = {number: slots[number * RANGE_SLOTS] for number in self.ranges}
@@ -132,7 +132,7 @@ class Load:
                     "table": [address[node] for node in slots],
                     "keys": keys_of_ranges(self.ranges, keys_per_range), "rate": rate,
                     "plain": plain, "waited_share": waited_share, "value_bytes": value_bytes,
-                    "seed": seed}
+                    "seed": seed, "replicas": replicas}
         fork = multiprocessing.get_context("fork")
         self.pipe, theirs = fork.Pipe()
         self.process = fork.Process(target=run_load, args=(settings, theirs), daemon=True)

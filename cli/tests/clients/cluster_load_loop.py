@@ -71,18 +71,18 @@ class _Request:
     __slots__ = ("sample", "key", "payload", "count", "floor", "waited_floor", "counter", "hops",
                  "is_waited", "was_forgiven")
 
-    def __init__(self, due, key, counter, is_waited, value_bytes):
+    def __init__(self, due, key, counter, is_waited, loop):
         self.sample = Sample(due, key.range)
         self.key, self.counter, self.hops, self.is_waited = key, counter, 0, is_waited
         self.floor, self.waited_floor = key.acknowledged, key.waited
         self.was_forgiven = key.is_forgiven
         if counter:
             self.payload = encode("SET", key.name, b"%b=%d=" % (key.name, counter)
-                                  + b"x" * value_bytes)
+                                  + b"x" * loop.value_bytes)
         else:
             self.payload = encode("GET", key.name)
         if is_waited:
-            self.payload += encode("WAIT", 1, int(TIMEOUT_SECONDS * 1000))
+            self.payload += encode("WAIT", loop.replicas, int(TIMEOUT_SECONDS * 1000))
 
 
 class _Link:
@@ -160,7 +160,7 @@ class _Link:
             if self.is_waiting:
                 self.is_waiting = False
                 self.pending.popleft()
-                if self.wait_counts and reply and isinstance(reply, int):
+                if self.wait_counts and isinstance(reply, int) and reply >= self.loop.replicas:
                     request.key.waited = max(request.key.waited, request.counter)
             elif request.is_waited:
                 self.is_waiting = True
@@ -192,7 +192,8 @@ class _Link:
 class _Loop:
     """The open loop."""
 
-    def __init__(self, pipe, addresses, table, keys, rate, plain, waited_share, value_bytes, seed):
+    def __init__(self, pipe, addresses, table, keys, rate, plain, waited_share, value_bytes, seed, replicas):
+        self.replicas = replicas
         self.pipe, self.addresses, self.plain = pipe, addresses, plain
         self.table = table
         self.keys = [_Key(name) for name in keys]
@@ -261,7 +262,7 @@ class _Loop:
             if not any(link.pending for link in self.open):
                 for key in (key for key in self.keys if not key.waited):
                     key.sent += 1
-                    request = _Request(time.monotonic(), key, key.sent, True, self.value_bytes)
+                    request = _Request(time.monotonic(), key, key.sent, True, self)
                     self.forward(request, self.target(key))
             for item, events in self.selector.select(0.1):
                 if item.data is not None and item.data.is_open:
@@ -270,7 +271,7 @@ class _Loop:
                     if item.data.is_open and events & selectors.EVENT_READ:
                         item.data.receive()
         cold = sum(not key.waited for key in self.keys)
-        require(not cold, f"{cold} of {len(self.keys)} keys not confirmed by WAIT 1 in 10 s")
+        require(not cold, f"{cold} of {len(self.keys)} keys not confirmed by WAIT in 10 s")
         self.samples.clear()
         self.next_due = time.monotonic()
 
@@ -288,7 +289,7 @@ class _Loop:
             # A write queued behind a WAIT that no replica can confirm would only be late.
             link = self.links.get((address, True))
             is_waited = link is None or not link.pending
-        self.forward(_Request(due, key, counter, is_waited, self.value_bytes), address)
+        self.forward(_Request(due, key, counter, is_waited, self), address)
 
     def target(self, key):
         """The address to send a request for `key` to."""

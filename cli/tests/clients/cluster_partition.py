@@ -64,7 +64,8 @@ def split_and_heal(context, minority_mode):
         base = keys_of(cluster, few, 200, b"base")
         fresh = keys_of(cluster, few, 100, b"fresh")
         write_all(cluster, base, wait=2)
-        with Load(cluster, generator.random(), rate=1000, plain=True, nodes=many) as load:
+        # The one replica that confirms a WAIT 1 may be cut off together with its primary.
+        with Load(cluster, generator.random(), rate=1000, plain=True, nodes=many, replicas=2) as load:
             hit = load.ranges_of(few)
             time.sleep(1)
             at = load.fault(hit) - 0.1
