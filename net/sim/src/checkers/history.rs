@@ -311,4 +311,9 @@ fn may_lag(case: &Case, lag_us_max: u64, timeline: &Timeline) -> bool {
         case,
         timeline.was_full(case) && !timeline.setup.eviction.may_lose(false),
     ) || timeline.excuses_delay(case, case.span.end - case.span.start, lag_us_max)
+        || timeline.excuse(
+            Excuse::SlowLink,
+            case,
+            case.span.end - case.span.start <= lag_us_max + timeline.saturated_us(case),
+        )
 }

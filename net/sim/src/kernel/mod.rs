@@ -86,6 +86,8 @@ pub(crate) struct State {
     pub(crate) tcp_cuts: [[u8; MACHINES_MAX]; MACHINES_MAX],
     /// How many of these faults keep the packets, and deliver them when they end.
     pub(crate) queues: [[u8; MACHINES_MAX]; MACHINES_MAX],
+    /// When a node sent to a machine as fast as their connection allows. The world takes these.
+    pub(crate) saturations: Vec<(usize, std::ops::Range<u64>)>,
     cores: Vec<CoreState>,
     streams: Vec<Stream>,
     listeners: Vec<Listening>,
@@ -115,6 +117,7 @@ impl Kernel {
             machines: machines.collect(),
             rng,
             is_steady: false,
+            saturations: Vec::new(),
             events: BTreeMap::new(),
             events_count: 0,
             cuts: Default::default(),

@@ -78,6 +78,7 @@ pub(super) struct Stream {
     /// The core that waits for room in the outbox.
     pub(super) writer: Option<CoreId>,
     is_delivering: bool,
+    delivering_since: u64,
     acknowledged_bytes: u64,
     /// Since when the other end has not answered, and for how long it may.
     unanswered_since: Option<u64>,
@@ -127,6 +128,7 @@ impl State {
             reader: None,
             writer: None,
             is_delivering: false,
+            delivering_since: 0,
             acknowledged_bytes: 0,
             unanswered_since: None,
             patience_us: SILENT_MS_MAX * MS,
@@ -272,6 +274,7 @@ impl State {
         {
             let us = self.latency_us(self.streams[id.0].machine, self.streams[other.0].machine);
             let us = us + self.rng.u64(..=self.streams[id.0].slowness_us);
+            self.streams[id.0].delivering_since = self.now();
             self.schedule(us, Event::Deliver(id));
         }
     }
@@ -312,10 +315,15 @@ impl State {
 
     /// Moves some bytes, or the end, to the other side. Returns their number.
     fn transfer(&mut self, from: StreamId, to: StreamId) -> usize {
+        let now = self.now();
         let ends = self.streams.get_disjoint_mut([from.0, to.0]);
         let [sender, receiver] = ends.expect("a connection has two ends");
         let room = receiver.buffer_bytes.saturating_sub(receiver.inbox.len());
         let mut count = room.min(sender.outbox.len());
+        if count == sender.buffer_bytes && sender.machine != CLIENTS {
+            self.saturations
+                .push((receiver.machine, sender.delivering_since..now));
+        }
         if count > 1 && self.rng.u8(..8) == 0 {
             count = self.rng.usize(1..count);
         }

@@ -268,6 +268,9 @@ impl World<'_> {
             None => {}
         }
         self.turns_count += 1;
+        for (machine, span) in kernel.lock().saturations.drain(..) {
+            self.scene.checkers().timeline.saturated.add(machine, span);
+        }
         note_load(
             &mut self.scene.checkers().timeline,
             (machine, &process.node),

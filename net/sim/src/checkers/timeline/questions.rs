@@ -175,6 +175,11 @@ impl Timeline {
         ) > 0
     }
 
+    /// How long a connection to its client's node was saturated.
+    pub(crate) fn saturated_us(&self, case: &Case) -> u64 {
+        self.saturated.us(case.machines, &case.span)
+    }
+
     /// How long its client's node did not run.
     pub(crate) fn stalled_us(&self, case: &Case) -> u64 {
         self.stalled.us(case.machines, &case.span)
