@@ -73,6 +73,22 @@ def they_outlast_a_primary_whose_replica_lives(context):
             equal([others[0].call("EXISTS", *keys(prefix)) for prefix in ("deleted", "untouched")], [0, 100], "the keys")
 
 
+@check(timeout=90, **ONCE)
+def a_replica_drops_nothing_of_a_branch_that_wins(context):
+    with Cluster(context, 5, network=Network(), layout="whole") as cluster:
+        primary, replica, third, *others = by_role(cluster)
+        cluster.network.partition([primary.index, replica.index], [third.index], [one.index for one in others])
+        wait_until(lambda: primary.provisional() and replica.provisional(), 15, "no side has a quorum")
+        write(primary, [("SWAPDB", 0, 1), *(("SET", key, "new") for key in keys("cached"))])
+        with Connection(replica.replica_port, host=replica.host) as link:
+            wait_until(lambda: link.call("EXISTS", *keys("cached")) == 100, 10, "the replica has the writes")
+        for node in others:
+            node.kill()
+        cluster.network.heal()
+        cluster.wait_ready(copies=0)
+        equal([primary.call("EXISTS", *keys("cached")), total(cluster, "invalidated_keys")], [100, 0], "kept and dropped keys")
+
+
 @check(timeout=60, **ONCE)
 def a_flush_spares_queues_and_protected_keys(context):
     before = [*(("SET", key, "old", *TTL) for key in keys("cached")), ("SET", "protected", "old"),

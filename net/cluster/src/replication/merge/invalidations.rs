@@ -57,8 +57,8 @@ impl RangeCopy {
         }
     }
 
-    /// Makes the invalidations so far ready to be sent.
-    fn close_unsaved(&mut self, stays_primary: bool) {
+    /// Makes the invalidations so far ready to be sent. The copy `is_continued` if it leads next, or the primary that it follows.
+    fn close_unsaved(&mut self, is_continued: bool) {
         self.saved_until = self
             .unsaved
             .as_ref()
@@ -71,7 +71,7 @@ impl RangeCopy {
         closed.last = self
             .history
             .last()
-            .filter(|_| stays_primary || !has_swap)
+            .filter(|_| is_continued || !has_swap)
             .map(|fork| (fork.primary_term, self.seq));
         match self.discarded.get_mut(DISCARDED_MAX - 1) {
             _ if Bug::ForgetsInvalidations.is_on() => {}
@@ -115,9 +115,14 @@ impl Replication {
             {
                 copy.recall_unsaved();
             }
-            if !is_branch || next.copies(copy.range).primary != own {
+            let primary = next.copies(copy.range).primary;
+            let is_continued = primary == own
+                || copy
+                    .source()
+                    .is_some_and(|source| source.core.node == primary);
+            if !(is_branch && is_continued) {
                 copy.unsaved.take_if(|_| !can_merge);
-                copy.close_unsaved(next.copies(copy.range).primary == own);
+                copy.close_unsaved(is_continued);
             }
         }
     }
