@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from certificates import Certificates
 from checks import check
 from cluster import Cluster
-from harness import Skip, free_port, require, size_bytes, status_field
+from harness import Skip, free_port, raise_nofile_limit, require, size_bytes, status_field
 from resp import Connection, encode
 
 POLICIES = ("allkeys-lru", "allkeys-s3-fifo", "volatile-lru", "volatile-ttl", "noeviction")
@@ -200,6 +200,23 @@ def into_a_full_server_that_falls_behind(context):
             server.signal(signal.SIGCONT)
         ends = collections.Counter(link.frame()[:4] for link in links)
         judge(context, ("set", "noeviction", len(links)), ends, status_field(server.pid, "VmHWM"), (48 << 20) + server.base_bytes)
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def the_pipelines_of_a_waiting_crowd_stay_in_their_sockets(context):
+    raise_nofile_limit(4_000)
+    with context.serve(max_memory="48MiB") as server, contextlib.ExitStack() as stack:
+        fill(server.port, 48 << 20, "long", "")
+        first, *links = (stack.enter_context(Connection(server.port, 30)) for _ in range(1_200))
+        keys_count = first.ok("DBSIZE")
+        first.ok("CLIENT", "PAUSE", 60_000, "WRITE")
+        for link in links:
+            link.send(encode("SET", "k", "v" * 3_000) * 25)
+        time.sleep(0.5)
+        first.ok("CLIENT", "UNPAUSE")
+        require({link.frame() for link in links for _ in range(25)} == {b"+OK\r\n"}, "a write has failed")
+        judge(context, ("set", "lru", len(links)), {"done": len(links)}, status_field(server.pid, "VmHWM"), (48 << 20) + server.base_bytes)
+        require(first.ok("DBSIZE") > keys_count / 2, f"{first.ok('DBSIZE')} of {keys_count} keys are left")
 
 
 @check(timeout=30, shards=(1,), only="fulmar")

@@ -38,11 +38,13 @@ pub(super) struct LongValues {
 }
 
 impl Connection {
-    /// The most bytes to receive into a buffer at a time, if there is a limit.
+    /// The most bytes to receive into a buffer at a time, if there is a limit. While memory is tight, it has a part of it.
     #[inline]
-    pub(crate) fn receive_bytes_max(&self, is_memory_tight: bool) -> Option<usize> {
+    pub(crate) fn receive_bytes_max(&self, part_bytes: Option<usize>) -> Option<usize> {
         match self.long_values.remembered {
-            0 => (is_memory_tight && self.service.is_for_clients()).then_some(TIGHT_BYTES_MAX),
+            0 => part_bytes
+                .filter(|_| self.service.is_for_clients())
+                .map(|bytes| bytes.min(TIGHT_BYTES_MAX)),
             _ => Some(HEAD_BYTES_MAX),
         }
     }

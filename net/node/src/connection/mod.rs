@@ -73,6 +73,8 @@ pub(crate) struct Connection {
     is_slow: bool,
     /// No input is taken meanwhile, since it would need more memory.
     waits_for_memory: bool,
+    /// The session has seen all unparsed input, and found it incomplete.
+    needs_input: bool,
     pub(crate) receive: Receive,
     /// A cancellation of the receive has not completed yet.
     pub(crate) cancelling: bool,
@@ -116,6 +118,7 @@ impl Connection {
             listed: Listed::default(),
             is_slow: false,
             waits_for_memory: false,
+            needs_input: true,
             receive: Receive::Idle,
             cancelling: false,
             moves_to: None,
@@ -168,6 +171,7 @@ impl Connection {
         let waits = self.is_full() || self.output.is_between_epochs(dispatcher.epoch());
         if !self.input.is_empty() || waits || self.phase != Phase::Open {
             self.keep(received, pool);
+            self.needs_input = false;
             if self.reader.writes_first {
                 self.limit_buffers(dispatcher);
             }
@@ -264,6 +268,7 @@ impl Connection {
 
     #[inline]
     fn follow(&mut self, stop: Stop) -> Progress {
+        self.needs_input = stop == Stop::NeedInput;
         self.waits_for_memory = stop == Stop::Wait
             && !self.input.is_empty()
             && self
@@ -306,9 +311,12 @@ impl Connection {
         pool.give(std::mem::take(&mut self.input));
     }
 
-    /// Whether a receive should be in flight.
-    pub(crate) fn wants_input(&self) -> bool {
-        let bytes_max = self.session.needed_bytes().max(INPUT_BYTES_MAX);
+    /// Whether a receive should be in flight. While memory is tight, a client's commands wait in its socket beyond `part_bytes`.
+    pub(crate) fn wants_input(&self, part_bytes: Option<usize>) -> bool {
+        let bytes_max = part_bytes
+            .filter(|_| self.service.is_for_clients() && !self.needs_input)
+            .map_or(INPUT_BYTES_MAX, |bytes| INPUT_BYTES_MAX.min(bytes / 2))
+            .max(self.session.needed_bytes());
         let has_room =
             self.unparsed_bytes() < bytes_max && !self.waits_for_memory || self.reader.writes_first;
         self.phase == Phase::Open && !self.has_remote_closed && has_room && self.moves_to.is_none()
@@ -322,7 +330,7 @@ impl Connection {
         is_open
             && self.receive != Receive::Idle
             && self.input.is_empty()
-            && self.receive_bytes_max(false).is_none()
+            && self.receive_bytes_max(None).is_none()
     }
 
     // --- from core to core ---

@@ -478,6 +478,10 @@ impl<'n, B: Backend> Core<'n, B> {
 
     /// Starts or stops receiving as the connection needs it, and closes the connection if it is over.
     fn settle(&mut self, id: ConnectionId) {
+        let part_bytes = self
+            .dispatcher
+            .memory
+            .input_bytes_each(self.connections.count());
         let Some(connection) = self.connections.get_mut(id) else {
             return;
         };
@@ -495,10 +499,10 @@ impl<'n, B: Backend> Core<'n, B> {
         if let Some(core) = connection.moves_to.filter(|_| connection.is_quiet()) {
             return self.move_away(id, core);
         }
-        let wanted = connection.wants_input();
-        let memory = &self.dispatcher.memory;
-        let once = connection
-            .receive_bytes_max(memory.is_tight() || memory.holds_writers && connection.is_bulk());
+        let wanted = connection.wants_input(part_bytes);
+        let is_held = self.dispatcher.memory.holds_writers && connection.is_bulk();
+        let once =
+            connection.receive_bytes_max(part_bytes.or_else(|| is_held.then_some(usize::MAX)));
         match (connection.receive, wanted, once) {
             (Receive::Idle, true, Some(bytes_max)) => {
                 (connection.receive, connection.cancelling) = (Receive::Once, false);

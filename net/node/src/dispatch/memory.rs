@@ -16,6 +16,11 @@ use crate::process::core_handle::CoreHandle;
 const CHARGED_STEP_BYTES: usize = 128 * 1_024;
 /// Or has shrunk by this much, which is more than the buffers that come and go in a usual turn.
 const RETURNED_STEP_BYTES: usize = 512 * 1_024;
+/// While memory is tight, the input of all clients gets this fraction of the limit, and at least so much on each core.
+const INPUT_DIVISOR: usize = 32;
+const INPUT_BYTES_MIN: usize = OVERDRAFT_BYTES_MAX / 4;
+/// The least that one client then receives at a time. With the rest of the receive before, it fits a new buffer.
+const STEP_BYTES_MIN: usize = 2 * 1_024;
 /// The most pages that are emptied in a turn for buffers that are filled already.
 const PAGES_PER_TURN: usize = 2;
 
@@ -119,6 +124,14 @@ impl<'n> Memory<'n> {
     #[inline]
     pub(crate) fn is_tight(&self) -> bool {
         self.connection_bytes - self.nodes_bytes > OVERDRAFT_BYTES_MAX / 2
+    }
+
+    /// While input is limited: the part of each of this core's connections.
+    pub(crate) fn input_bytes_each(&self, connections_count: usize) -> Option<usize> {
+        (self.is_tight() || self.has_limited_input).then(|| {
+            let bytes = self.process.budget.limit() / INPUT_DIVISOR / self.process.cores.len();
+            (bytes.max(INPUT_BYTES_MIN) / connections_count.max(1)).max(STEP_BYTES_MIN)
+        })
     }
 
     pub(super) fn set_holds_writers(&mut self, holds: bool) {
