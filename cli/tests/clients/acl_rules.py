@@ -72,7 +72,7 @@ SINGLE_COMMANDS = re.compile(rb"(?: [+-][^\s@()][^\s()]*)+")
 
 def in_order(frame):
     """A reply with its per-command rules in alphabetical order, and without those for SHARE, which Redis lacks."""
-    frame = re.sub(rb"\$\d+\r\n(?=[+-]@all)| [+-]share\S*", b"", frame)
+    frame = re.sub(rb"\$\d+\r\n(?=[+-]@all|user )| [+-]share\S*", b"", frame)
     return SINGLE_COMMANDS.sub(lambda found: b" ".join(sorted(found[0].split(b" "))), frame)
 
 
