@@ -146,6 +146,18 @@ def no_lease_is_given_that_the_replica_has_not_heard_of(context):
 
 
 @check(timeout=60, **ONCE)
+def a_long_value_gets_copies_soon_after_memory_was_full(context):
+    with owner_and_holder(context, "single", max_memory="32MiB", eviction="noeviction") as (_, writer, server, reader):
+        writer.ok("SET", "hot", os.urandom(100_000))
+        frames(writer, [("SET", number, os.urandom(100_000)) for number in range(400)])
+        for _ in range(150):
+            reader.ok("GET", "hot")
+            time.sleep(0.02)
+        writer.ok("DEL", *range(400))
+        heat(server, reader, ("GET", "hot"))
+
+
+@check(timeout=60, **ONCE)
 def copied_reads_count_as_hits_and_as_uses(context):
     with owner_and_holder(context, "single", max_memory="24MiB") as (_, writer, server, reader):
         writer.ok("CLIENT", "NO-TOUCH", "OFF")

@@ -250,11 +250,13 @@ impl Copies {
         now: Time,
     ) -> Option<Arc<HotCopy>> {
         if reply.len() > REPLY_BYTES_MAX.min(bytes_max(&self.budget)) {
-            self.put(
-                fetch.key_id,
-                fetch.signature,
-                Slot::empty(Time(now.0 + TOO_LONG_MS)),
-            );
+            // A full node may have room again soon.
+            let ms = if self.budget.is_node_full() {
+                IDLE_MS
+            } else {
+                TOO_LONG_MS
+            };
+            self.put(fetch.key_id, fetch.signature, Slot::empty(Time(now.0 + ms)));
             return None;
         }
         let fits = self.bytes + reply.len() <= bytes_max(&self.budget);
