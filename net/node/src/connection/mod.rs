@@ -466,6 +466,12 @@ impl Connection {
         });
     }
 
+    /// Whether it may have more to do once its send is complete: to close, to move, or to execute the commands behind a long reply.
+    #[inline]
+    pub(crate) fn awaits_completion(&self) -> bool {
+        self.phase == Phase::Finishing || self.moves_to.is_some() || !self.needs_input
+    }
+
     /// Notes that `count` more bytes were sent; returns where to continue if there are more.
     #[inline]
     pub(crate) fn sent_part(&mut self, count: usize) -> Option<usize> {
@@ -639,11 +645,6 @@ impl Connection {
     pub(crate) fn abort_unsent(&mut self) {
         self.socket.drop_unsent_at_close();
         self.abort();
-    }
-
-    /// Whether it closes as soon as all replies are sent.
-    pub(crate) fn is_finishing(&self) -> bool {
-        self.phase == Phase::Finishing
     }
 
     /// Whether it must be shut down and removed.

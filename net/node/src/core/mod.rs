@@ -634,8 +634,8 @@ impl<'n, B: Backend> Core<'n, B> {
                     "a connection has one send at a time"
                 );
                 connection.start_sending(&replies);
-                // These wait for the completion, and that of a short send would not wake the core.
-                if connection.is_finishing() || connection.moves_to.is_some() {
+                // The completion of a short send would not wake the core.
+                if connection.awaits_completion() {
                     self.network.send_rest(connection.fd(), id, replies, 0);
                 } else {
                     self.network.send(connection.fd(), id, replies);
