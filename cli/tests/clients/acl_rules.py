@@ -70,9 +70,14 @@ BROKEN_FILES = (
 SINGLE_COMMANDS = re.compile(rb"(?: [+-][^\s@()][^\s()]*)+")
 
 
+def without_share(found):
+    text = re.sub(rb" [+-]share[|\w]*", b"", found[1])
+    return b"$%d\r\n%b" % (len(text), text)
+
+
 def in_order(frame):
     """A reply with its per-command rules in alphabetical order, and without those for SHARE, which Redis lacks."""
-    frame = re.sub(rb"\$\d+\r\n(?=[+-]@all|user )| [+-]share\S*", b"", frame)
+    frame = re.sub(rb"\$\d+\r\n([^\r]* [+-]share[^\r]*)", without_share, frame)
     return SINGLE_COMMANDS.sub(lambda found: b" ".join(sorted(found[0].split(b" "))), frame)
 
 
