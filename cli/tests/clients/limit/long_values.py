@@ -277,10 +277,10 @@ def a_forwarded_value_has_two_copies_at_most(context):
 
 @check(timeout=20, shards=(1,), only="fulmar")
 def a_pipeline_goes_on_behind_a_forwarded_value(context):
-    """The last part of each reply is short. If its owner then slept until a tick, this would take minutes."""
+    """The last part of long replies is short. If their owner then slept until a tick, this would take 50 s."""
     with Cluster(context, 2, replicas=0, hot_key_rps=0) as cluster, cluster.nodes[0].connect() as link:
-        key, value = cluster.key_of(cluster.nodes[1]), b"v" * 100_000
+        key, value = cluster.key_of(cluster.nodes[1]), b"v" * 20_000
         link.ok("SET", key, value)
-        for _ in range(60):
-            link.send(encode("GET", key) * 40)
-            require(all(link.reply() == value for _ in range(40)), "another value")
+        for _ in range(500):
+            link.send(encode("GET", key) * 20)
+            require(all(link.reply() == value for _ in range(20)), "another value")

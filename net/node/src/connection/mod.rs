@@ -466,10 +466,13 @@ impl Connection {
         });
     }
 
-    /// Whether it may have more to do once its send is complete: to close, to move, or to execute the commands behind a long reply.
+    /// Whether it may have more to do once its send is complete: to close, to move, or to go on behind a long reply.
     #[inline]
     pub(crate) fn awaits_completion(&self) -> bool {
-        self.phase == Phase::Finishing || self.moves_to.is_some() || !self.needs_input
+        self.phase == Phase::Finishing
+            || self.moves_to.is_some()
+            || !self.needs_input
+            || self.has_output()
     }
 
     /// Notes that `count` more bytes were sent; returns where to continue if there are more.
