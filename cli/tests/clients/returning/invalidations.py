@@ -67,7 +67,7 @@ def they_outlast_a_primary_whose_replica_lives(context):
                 wait_until(lambda: link.ok("EXISTS", *keys("deleted")) == 0, 10, "the replica has the deletions")
             primary.kill()
             if is_promoted:
-                wait_until(lambda: replica.call("ROLE")[0] == b"master", 15, "the replica leads its side")
+                wait_until(lambda node=replica: node.call("ROLE")[0] == b"master", 15, "the replica leads its side")
             cluster.network.heal()
             cluster.wait_ready(copies=0)
             equal([others[0].call("EXISTS", *keys(prefix)) for prefix in ("deleted", "untouched")], [0, 100], "the keys")
