@@ -97,9 +97,9 @@ def a_new_node_keeps_the_read_keys_on_its_flash(context):
         with new.connect() as link:
             flood(link, "new", range(1_800))
             require_kept(link, popular)
-            require(link.ok("DBSIZE") < 4_200, f"it holds {link.ok('DBSIZE')} keys")
             # Now a few of the read keys must go as well, but only after the others.
             flood(link, "new", range(1_800, 2_100))
+            require(3_300 < link.ok("DBSIZE") < 4_200, f"it holds {link.ok('DBSIZE')} keys")
             unread_count = len(existing(link, [f"old:{number}" for number in range(1, 3_000, 2)]))
             require(unread_count <= max(0, link.ok("DBSIZE") - 3_600), f"{unread_count} unread keys have displaced others")
 
