@@ -87,7 +87,7 @@ pub(crate) struct State {
     /// How many of these faults keep the packets, and deliver them when they end.
     pub(crate) queues: [[u8; MACHINES_MAX]; MACHINES_MAX],
     /// When a node sent to a machine as fast as their connection allows. The world takes these.
-    pub(crate) saturations: Vec<(usize, std::ops::Range<u64>)>,
+    pub(crate) saturations: Vec<([usize; 2], std::ops::Range<u64>)>,
     cores: Vec<CoreState>,
     streams: Vec<Stream>,
     listeners: Vec<Listening>,

@@ -321,8 +321,10 @@ impl State {
         let room = receiver.buffer_bytes.saturating_sub(receiver.inbox.len());
         let mut count = room.min(sender.outbox.len());
         if count == sender.buffer_bytes && sender.machine != CLIENTS {
-            self.saturations
-                .push((receiver.machine, sender.delivering_since..now));
+            self.saturations.push((
+                [sender.machine, receiver.machine],
+                sender.delivering_since..now,
+            ));
         }
         if count > 1 && self.rng.u8(..8) == 0 {
             count = self.rng.usize(1..count);

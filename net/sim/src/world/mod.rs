@@ -268,8 +268,14 @@ impl World<'_> {
             None => {}
         }
         self.turns_count += 1;
-        for (machine, span) in kernel.lock().saturations.drain(..) {
-            self.scene.checkers().timeline.saturated.add(machine, span);
+        for ([from, to], span) in kernel.lock().saturations.drain(..) {
+            self.scene
+                .checkers()
+                .timeline
+                .saturated
+                .entry(to)
+                .or_default()
+                .add(from, span);
         }
         note_load(
             &mut self.scene.checkers().timeline,

@@ -47,8 +47,8 @@ pub(crate) struct Timeline {
     pub(crate) full: Spans,
     /// Its reserve had no page left.
     pub(crate) without_reserve: Spans,
-    /// Another node sent to it as fast as their connection allows.
-    pub(crate) saturated: Spans,
+    /// For each receiving machine: it sent there as fast as their connection allows.
+    pub(crate) saturated: BTreeMap<usize, Spans>,
     /// It ran a long script.
     pub(crate) scripting: Spans,
     /// When a replica was last seen being filled anew without any fault, since writes had outrun its log.
@@ -86,7 +86,7 @@ impl Timeline {
             busy: Spans::default(),
             full: Spans::default(),
             without_reserve: Spans::default(),
-            saturated: Spans::default(),
+            saturated: BTreeMap::new(),
             scripting: Spans::default(),
             evicted_at: BTreeMap::new(),
             invalidated_at: BTreeMap::new(),

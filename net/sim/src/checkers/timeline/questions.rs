@@ -175,9 +175,13 @@ impl Timeline {
         ) > 0
     }
 
-    /// How long a connection to its client's node was saturated.
+    /// How long a connection from its key's primary to its client's node was saturated.
     pub(crate) fn saturated_us(&self, case: &Case) -> u64 {
-        self.saturated.us(case.machines, &case.span)
+        self.saturated
+            .iter()
+            .filter(|&(to, _)| case.machines >> to & 1 == 1)
+            .map(|(_, from)| from.us(self.holders(case, false), &case.span))
+            .sum()
     }
 
     /// How long its client's node did not run.
