@@ -138,9 +138,7 @@ impl Replication {
                 .unsaved
                 .get_or_insert_with(|| Invalidations::after(copy.seq))
                 .keys;
-            let before = keys.heap_bytes();
-            KeyChange::decode_all(part).for_each(|change| keys.insert(change));
-            self.merges.tracked_bytes += keys.heap_bytes().saturating_sub(before);
+            KeyChange::decode_all(part).for_each(|change| self.merges.insert(keys, change));
             self.limit_tracking();
         }
     }

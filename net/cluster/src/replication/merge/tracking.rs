@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use super::Merges;
 use super::changed_keys::{ChangedKeys, Forgotten, KeyChange};
 use crate::replication::Replication;
 use crate::replication::limits::TRACKING_CHECKED_MS;
@@ -10,6 +11,16 @@ use crate::{Range, Time};
 /// The memory of a set that still has something to forget.
 fn tracked_bytes(set: &ChangedKeys) -> Option<usize> {
     (!set.is_overflowed() || set.has_single_keys()).then(|| set.heap_bytes())
+}
+
+impl Merges {
+    /// Adds a change to a set, and counts its memory.
+    pub(super) fn insert(&mut self, set: &mut ChangedKeys, change: KeyChange<'_>) {
+        let before = set.heap_bytes();
+        set.insert(change);
+        self.is_tracking |= set.has_single_keys();
+        self.tracked_bytes += set.heap_bytes().saturating_sub(before);
+    }
 }
 
 impl Replication {
@@ -24,20 +35,15 @@ impl Replication {
         let Some(copy) = self.copies.get_mut(range).filter(|copy| copy.is_primary()) else {
             return;
         };
-        let mut insert = |set: &mut ChangedKeys, change| {
-            let before = set.heap_bytes();
-            set.insert(change);
-            self.merges.is_tracking |= set.has_single_keys();
-            self.merges.tracked_bytes += set.heap_bytes().saturating_sub(before);
-        };
         if let Some(unsaved) = copy.unsaved.as_mut().filter(|_| invalidates) {
-            insert(&mut unsaved.keys, change.of_cached_values());
+            self.merges
+                .insert(&mut unsaved.keys, change.of_cached_values());
         }
         let has_gap = copy
             .gaps
             .changed_mut()
             .next_back()
-            .map(|set| insert(set, change))
+            .map(|set| self.merges.insert(set, change))
             .is_some();
         if has_gap || invalidates && copy.unsaved.is_some() {
             self.announce_gaps(range);
