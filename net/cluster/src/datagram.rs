@@ -35,6 +35,8 @@ pub enum DatagramKind {
     StepDown,
     /// The node with this id and incarnation is saving or loading a snapshot.
     Absence,
+    /// Whether a node wants to hear this from the others, and which of its ranges are in its snapshot.
+    SavedRanges,
 }
 
 /// A datagram that is undamaged and comes from a node with the secret.
@@ -71,6 +73,7 @@ impl DatagramKind {
             Self::Sentinel => 4,
             Self::StepDown => 5,
             Self::Absence => 6,
+            Self::SavedRanges => 7,
         }
     }
 
@@ -82,6 +85,7 @@ impl DatagramKind {
             4 => Some(Self::Sentinel),
             5 => Some(Self::StepDown),
             6 => Some(Self::Absence),
+            7 => Some(Self::SavedRanges),
             _ => None,
         }
     }

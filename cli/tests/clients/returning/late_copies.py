@@ -14,10 +14,16 @@ from redis_py import equal
 from returning.setup import LAYOUTS, by_role, kept_file, saving_cluster, total, write
 
 
-def save_and_kill(*nodes):
-    for act in (lambda node: node.call("SAVE", timeout=30), Node.pause, Node.kill):
+def kill_at_once(*nodes):
+    for act in (Node.pause, Node.kill):
         for node in nodes:
             act(node)
+
+
+def save_and_kill(*nodes):
+    for node in nodes:
+        node.call("SAVE", timeout=30)
+    kill_at_once(*nodes)
 
 
 def go_on_without(cluster, *nodes):
@@ -371,3 +377,26 @@ def ranges_that_have_moved_are_saved_soon(context):
         staying.kill()
         bring_back(cluster, staying)
         equal(staying.call("DBSIZE"), 300, "keys")
+
+
+@check(timeout=100, **ONCE)
+def a_moved_range_stays_in_a_snapshot_until_its_new_holder_has_saved_it(context):
+    def items(node):
+        return sum(value for name, value in node.metrics().items() if name.split("{")[0] == "fulmar_items")
+
+    for cuts_power in (True, False):
+        with saving_cluster(context, 1, replicas=0, snapshot_every=3_600) as cluster:
+            old, new, cluster.count = cluster.nodes[0], cluster.make_node(), 2
+            write(old, [*(("SET", number, 1) for number in range(300)), ("SAVE",)])
+            new.flags |= {"snapshot_dir": f"{new.directory}/snapshots", "bootstrap_expect": None}
+            bring_back(cluster, new)
+            cluster.wait_still(old)
+            equal([old.call("DBSIZE"), len(old.call("KEYS", "*"))], [300, 300], "keys after the move")
+            if cuts_power:
+                old.call("SAVE")
+                kill_at_once(old, new)
+                bring_back(cluster, old, new)
+                equal(old.call("DBSIZE"), 300, "keys after the power cut")
+            else:
+                wait_until(lambda: items(old) + items(new) == 300, 20, "the moved keys are freed", 0.2)
+                require(not kept_file(old), "a file was kept")

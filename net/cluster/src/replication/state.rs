@@ -82,6 +82,8 @@ pub struct Replication {
     pub(super) senders: Vec<FollowerSender>,
     pub(super) sources: Vec<Source>,
     pub(super) sealed: Vec<NodeId>,
+    /// See [`keep_moved`](Self::keep_moved).
+    pub(super) moved: RangeSet,
     pub(super) sync_permit: SyncPermit,
     pub(super) last_session: u64,
     pub(super) primary_terms_count: u64,
@@ -128,6 +130,7 @@ impl Replication {
             senders: Vec::new(),
             sources: Vec::new(),
             sealed: Vec::new(),
+            moved: RangeSet::EMPTY,
             sync_permit: SyncPermit::default(),
             last_session: 0,
             primary_terms_count: 0,

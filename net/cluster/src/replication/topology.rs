@@ -5,7 +5,7 @@
 //! | anything | primary of a new term | counts as it is; a primary term begins, behind a gap if the copy is stale or incomplete |
 //! | primary | follower | goes on from where its log and the winner's history part |
 //! | follower | follower of another primary or term | the same |
-//! | anything | none | is dropped in steps, after a merge if it is late; kept if the node is no member any more, as a base for its return |
+//! | anything | none | is dropped in steps, after a merge if it is late; kept if the node is no member any more, as a base for its return, or until its new holder has saved it |
 //! | anything | none, in a branch | is kept as it is if it is whole: the branch has another primary, and did without it |
 
 use super::copies::Copies as HeldCopies;
@@ -108,6 +108,26 @@ impl Replication {
         }
     }
 
+    /// These copies stay for the node's snapshots when the next topologies give them no role. They are stale from then on.
+    pub fn keep_moved(&mut self, ranges: &RangeSet) {
+        self.moved.clone_from(ranges);
+    }
+
+    /// Drops those of them that are in `ranges`.
+    pub fn drop_moved(&mut self, ranges: &RangeSet) {
+        for range in ranges.iter() {
+            if self.moved.contains(range)
+                && self
+                    .copies
+                    .get(range)
+                    .is_some_and(|copy| copy.state == State::Idle)
+            {
+                self.copies.begin_emptying(range);
+            }
+            self.moved.remove(range);
+        }
+    }
+
     /// Gives a copy its role. True if that begins a primary term.
     fn assign(
         &mut self,
@@ -145,7 +165,12 @@ impl Replication {
             Role::Primary => return self.lead(range, had_last_term, store),
             Role::Replica => copy.follow(Assignment::Replica { source }, is_same_term),
             Role::Learner => copy.follow(Assignment::Learner { source }, is_same_term),
-            Role::None => copy.unassign(is_member),
+            Role::None => {
+                copy.unassign(is_member)
+                    || self.moved.contains(range)
+                        && copy.is_restorable()
+                        && copy.state == State::Idle
+            }
         };
         if !is_same_term {
             copy.announced = Seq(0);

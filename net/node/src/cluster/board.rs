@@ -27,6 +27,10 @@ pub(crate) enum Work {
     ResumeWrites,
     /// Note that this node was away for so many milliseconds longer than cached values may be stale.
     SetOverdue(u64),
+    /// Keep these copies although the next topologies don't name them.
+    KeepMoved(Box<RangeSet>),
+    /// Drop those of them.
+    DropMoved(Box<RangeSet>),
 }
 
 /// What the shards that have done some work say about it.
@@ -132,6 +136,12 @@ impl Work {
                 shard.pause_writes(ranges.iter().map(|hand_over| hand_over.range), now);
             }
             Self::ResumeWrites => shard.resume_writes(),
+            Self::KeepMoved(ranges) => {
+                _ = shard.replicate(now, |replication, _| replication.keep_moved(ranges));
+            }
+            Self::DropMoved(ranges) => {
+                _ = shard.replicate(now, |replication, _| replication.drop_moved(ranges));
+            }
             Self::SetOverdue(ms) => {
                 _ = shard.replicate(now, |replication, _| replication.set_overdue_ms(*ms));
             }

@@ -2,7 +2,7 @@
 
 use bytes::Buf;
 use fulmar_cluster::coordinator::timing::REPEAT_MS;
-use fulmar_cluster::datagram::{DatagramKind, seal_datagram};
+use fulmar_cluster::datagram::DatagramKind;
 use fulmar_cluster::{FormatLevel, Incarnation, NodeId, Time};
 
 use super::Control;
@@ -56,17 +56,7 @@ impl Control<'_> {
             let payload = [self.shared.own.0, self.shared.incarnation.0]
                 .map(u64::to_le_bytes)
                 .concat();
-            let mut datagram = Vec::new();
-            seal_datagram(
-                &self.shared.secret,
-                Some(topology.cluster()),
-                DatagramKind::Absence,
-                &payload,
-                &mut datagram,
-            );
-            for address in self.discovery.likely_addresses(self.shared, now) {
-                self.udp.send_to(&datagram, address);
-            }
+            self.tell_all(DatagramKind::Absence, &payload, now);
         }
     }
 

@@ -13,6 +13,7 @@ pub(crate) mod drain_report;
 mod founding;
 mod leaving;
 mod losses;
+mod moved_ranges;
 mod names;
 mod publish;
 mod readiness;
@@ -109,6 +110,7 @@ pub(crate) struct Control<'n> {
     idle_since: Option<Time>,
     restart: Restart,
     absence: absence::Absence,
+    moved: moved_ranges::MovedRanges,
     logged_unmerged_keys: u64,
     logs_unmerged_at: Time,
     /// The memory limit, and since when it is so.
@@ -168,6 +170,7 @@ impl<'n> Control<'n> {
             idle_since: None,
             restart: Restart::default(),
             absence: absence::Absence::default(),
+            moved: moved_ranges::MovedRanges::default(),
             logged_unmerged_keys: 0,
             logs_unmerged_at: Time(0),
             memory: (process.budget.limit(), Time(0)),
@@ -204,6 +207,7 @@ impl<'n> Control<'n> {
     /// Handles a datagram, which may come from anyone.
     pub(crate) fn handle_datagram(&mut self, bytes: &[u8], now: Time) {
         self.take_restored(now);
+        let cluster = self.coordinator.decided().map(|one| one.cluster());
         match open_datagram(&self.shared.secret, bytes) {
             Ok(datagram) if datagram.kind == DatagramKind::Heartbeat => {
                 // Most datagrams contain nothing new.
@@ -219,10 +223,14 @@ impl<'n> Control<'n> {
                 self.handle_step_down(datagram.payload, now);
             }
             Ok(datagram)
-                if datagram.kind == DatagramKind::Absence
-                    && datagram.cluster == self.coordinator.decided().map(|one| one.cluster()) =>
+                if datagram.kind == DatagramKind::Absence && datagram.cluster == cluster =>
             {
                 self.handle_absence(datagram.payload, now);
+            }
+            Ok(datagram)
+                if datagram.kind == DatagramKind::SavedRanges && datagram.cluster == cluster =>
+            {
+                self.handle_saved_ranges(datagram.payload, now);
             }
             // The membership counts damaged, forged and foreign datagrams.
             _ if self.discovery.has_address() => {
@@ -230,6 +238,16 @@ impl<'n> Control<'n> {
                 self.has_input = true;
             }
             _ => {}
+        }
+    }
+
+    /// Sends a datagram to all nodes of its cluster.
+    fn tell_all(&mut self, kind: DatagramKind, payload: &[u8], now: Time) {
+        let cluster = self.coordinator.decided().map(|one| one.cluster());
+        let mut datagram = Vec::new();
+        seal_datagram(&self.shared.secret, cluster, kind, payload, &mut datagram);
+        for address in self.discovery.likely_addresses(self.shared, now) {
+            self.udp.send_to(&datagram, address);
         }
     }
 
@@ -444,6 +462,7 @@ impl<'n> Control<'n> {
                         view.mark_superseded();
                     }
                     self.follow_restart(&topology, now);
+                    self.keep_moved_ranges(&topology, now);
                     self.note_succession(&topology);
                     self.newest = Some(Arc::clone(&topology));
                     self.begin(Work::Install(topology), now);

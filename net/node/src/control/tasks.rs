@@ -79,7 +79,10 @@ impl Control<'_> {
                     .handle_sealed(now, *serial, &outcome.positions);
             }
             Work::ResumeWrites => self.wake_all = true,
-            Work::PauseWrites(..) | Work::SetOverdue(_) => {}
+            Work::PauseWrites(..)
+            | Work::SetOverdue(_)
+            | Work::KeepMoved(_)
+            | Work::DropMoved(_) => {}
         }
         true
     }

@@ -35,6 +35,7 @@ impl<B: Backend> Core<'_, B> {
         if let Some(control) = &mut self.control {
             control.watch_cores(now);
             control.announce_absence(now);
+            control.announce_saved_ranges(now);
         }
         self.dispatcher.memory.tick();
         self.tick_nodes();

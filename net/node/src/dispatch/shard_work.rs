@@ -170,7 +170,7 @@ impl ShardWorker {
                 self.paused = Some((*ballot, own.copied().collect()));
             }
             Work::ResumeWrites => self.paused = None,
-            Work::Seal { .. } | Work::SetOverdue(_) => {}
+            Work::Seal { .. } | Work::SetOverdue(_) | Work::KeepMoved(_) | Work::DropMoved(_) => {}
         }
     }
 

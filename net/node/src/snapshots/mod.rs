@@ -248,7 +248,7 @@ impl Snapshots {
         }
     }
 
-    /// Brings the next regular snapshot forward if the node has new ranges, since their former holders will save them no more.
+    /// Brings the next regular snapshot forward if the node has new ranges, since their former holders keep them until then.
     pub(crate) fn note_ranges(&self, complete: &RangeSet, now: Time) {
         let mut state = lock(&self.state);
         state.moved_at = complete
