@@ -59,6 +59,8 @@ pub enum Lag {
     Some,
     /// More writes would cost items.
     Much,
+    /// The write would be refused, although compression is about to make its room.
+    Blocking,
 }
 
 /// A cache asks for this fraction of its limit at a time, and at least for some pages.

@@ -1,6 +1,7 @@
 """What fits compressed stays, however fast it is written."""
 
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from checks import check
@@ -97,3 +98,15 @@ def within_one_script(context):
             link.ok("EVAL", script, 0, len(MANY), *(value("one", number) for number in range(500)))
             require(link.ok("DBSIZE") == len(MANY), f"{eviction}: {link.ok('DBSIZE')} keys are left")
             require_all(link, "one", range(500))
+
+
+@check(timeout=120, shards=(1, 2), dispatch=("borrow",), only="fulmar")
+def a_large_write_starts_compression_before_memory_is_short(context):
+    pairs = [word for number in range(5_000, 7_300) for word in (f"page:{number}", value("one", number))]
+    for command in ("MSET", *pairs), ("SET", "page:long", "v" * 5_000_000), ("RPUSH", "page:list", *pairs):
+        with context.serve(max_memory="256MiB", compression=None, shares="pages PREFIX page: MAX 14mb POLICY noeviction") as server, \
+                Connection(server.port, 60) as link:
+            pipe(link, "one", range(4_300))
+            # A tick finds that there is no need to compress.
+            time.sleep(0.3)
+            link.ok(*command)

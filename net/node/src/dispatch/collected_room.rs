@@ -51,7 +51,7 @@ impl Room {
             if now.time.0 >= self.grown_at.0 + WAIT_MS_MAX {
                 return Ok(self.wanted_bytes > 0);
             }
-            if prepare_writes((Some(key), STEP_BYTES), shards, tokens, now) == Lag::Much
+            if prepare_writes((Some(key), STEP_BYTES), shards, tokens, now) >= Lag::Much
                 || budget.awaits_flash(tokens)
             {
                 break;

@@ -22,7 +22,7 @@ use super::Dispatcher;
 use super::halt::{Attempt, Event};
 use super::held_shards::serves;
 use super::receipts::DueReceipt;
-use super::room::stores;
+use super::room::{bytes_of, stores};
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::shards::token::Tokens;
 
@@ -77,7 +77,10 @@ impl<'n> Dispatcher<'n> {
         );
         let checks_writes = shards
             .iter()
-            .any(|shard| tokens.shard(shard).checks_writes());
+            .any(|shard| tokens.shard(shard).checks_writes())
+            || self.is_large_claim(|| {
+                queue.map_or_else(|| bytes_of(&command), Transaction::heap_bytes)
+            });
         let has_leases = (command.0.is_write() || queue.is_some())
             && shards.iter().any(|shard| tokens.shard(shard).has_leases());
         if self.nodes.is_some() || has_leases || may_delay || checks_writes || write_id.is_some() {

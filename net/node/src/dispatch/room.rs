@@ -16,6 +16,8 @@ use crate::shards::token::Tokens;
 /// After this wait a write comes before new ones, so that a bulk load does not starve others.
 const PREFERRED_MS: u64 = 4;
 pub(super) const WAIT_MS_MAX: u64 = 1_000;
+/// Unlike a disk, compression does not hang. But learning a dictionary can take seconds on a busy machine.
+const BLOCKED_MS_MAX: u64 = 10_000;
 /// How late a batch of replication may get. After a little more its primary would take this node for dead.
 const LATE_MS_MAX: u64 = 400;
 /// All writes that have waited for one key try again within this time.
@@ -48,13 +50,8 @@ struct Wait {
 impl RoomWaits {
     fn admit(&mut self, hash: u64, lag: Lag, now: Time) -> Attempt {
         let known = self.0.get_mut(&hash).filter(|wait| now <= wait.until);
-        let ms_max = match lag {
-            Lag::None => 0,
-            Lag::Some => PREFERRED_MS,
-            Lag::Much => WAIT_MS_MAX,
-        };
         let since = known.as_ref().map_or(now, |wait| wait.since);
-        if now.0 < since.0 + ms_max {
+        if now.0 < since.0 + wait_ms_max(lag) {
             self.0.insert(
                 hash,
                 Wait {
@@ -71,6 +68,15 @@ impl RoomWaits {
 
     pub(super) fn tick(&mut self, now: Time) {
         self.0.retain(|_, wait| now <= wait.until);
+    }
+}
+
+pub(super) fn wait_ms_max(lag: Lag) -> u64 {
+    match lag {
+        Lag::None => 0,
+        Lag::Some => PREFERRED_MS,
+        Lag::Much => WAIT_MS_MAX,
+        Lag::Blocking => BLOCKED_MS_MAX,
     }
 }
 
@@ -97,6 +103,12 @@ pub(super) fn prepare_writes(
 }
 
 impl Dispatcher<'_> {
+    /// Whether a write of so many bytes could be refused even before memory is short, and so before shards check their writes.
+    #[inline]
+    pub(crate) fn is_large_claim(&self, bytes: impl FnOnce() -> usize) -> bool {
+        self.process.budget.needs_claims() && bytes() > CLAIMED_BYTES
+    }
+
     /// For a command that [`stores`] on one shard. `key` is its first.
     #[inline(never)]
     pub(super) fn await_room_in(
@@ -143,7 +155,8 @@ impl Dispatcher<'_> {
         let first = storing().flat_map(|(spec, args)| spec.keys_in(args)).next();
         let key = first.map(|key| self.placement.place(key).1.in_database(database));
         if let Some(key) = key.as_ref().filter(|_| bytes > CLAIMED_BYTES) {
-            self.await_claim(commands, (key, shards), tokens)?;
+            let args = commands.iter().flat_map(|(_, args)| *args);
+            self.await_claim(args.map(|arg| arg.len()), (key, shards), tokens)?;
         }
         if let Some(key) = key.as_ref().filter(|_| bytes > LARGE_BYTES)
             && self.collect_room(commands, (key, shards), tokens)?
@@ -155,11 +168,11 @@ impl Dispatcher<'_> {
             .admit(key.map_or(0, |key| key.hash()), lag, self.clock.now().time)
     }
 
-    /// Where nothing can be evicted, these commands claim all their memory before they begin.
+    /// Where nothing can be evicted, arguments of these lengths need all their memory at once.
     #[cold]
     fn await_claim(
         &mut self,
-        commands: &[Command<'_>],
+        lengths: impl Iterator<Item = usize>,
         (key, shards): (&Key<'_>, &ShardMask),
         tokens: &mut Tokens<'_>,
     ) -> Attempt {
@@ -168,12 +181,7 @@ impl Dispatcher<'_> {
         if !budget.may_refuse(ShareSet::EMPTY.with(share)) {
             return Ok(());
         }
-        let bytes = budget.bytes_to_store(
-            commands
-                .iter()
-                .flat_map(|(_, args)| *args)
-                .map(|arg| arg.len()),
-        );
+        let bytes = budget.bytes_to_store(lengths);
         self.compression.is_due = true;
         match shards
             .iter()
@@ -181,7 +189,7 @@ impl Dispatcher<'_> {
             .count()
         {
             0 => Ok(()),
-            _ => self.room_waits.admit(key.hash(), Lag::Much, now.time),
+            _ => self.room_waits.admit(key.hash(), Lag::Blocking, now.time),
         }
     }
 
@@ -208,10 +216,13 @@ impl Dispatcher<'_> {
         tokens: &mut Tokens<'_>,
     ) -> Attempt {
         let (shard, key) = self.placement.place(name);
-        let lag =
-            tokens
-                .shard(shard)
-                .prepare_write(Some(&key.in_database(database)), len, self.now());
+        let key = key.in_database(database);
+        if self.is_large_claim(|| len) {
+            self.await_claim([len].into_iter(), (&key, &shard.into()), tokens)?;
+        }
+        let lag = tokens
+            .shard(shard)
+            .prepare_write(Some(&key), len, self.now());
         self.room_waits
             .admit(key.hash(), lag, self.clock.now().time)
     }
@@ -225,10 +236,11 @@ mod tests {
     fn a_write_waits_for_a_bounded_time_and_the_next_waits_anew() {
         let mut waits = RoomWaits::default();
         let mut admitted_at =
-            |lag, from: u64| (from..5_000).find(|&ms| waits.admit(7, lag, Time(ms)).is_ok());
+            |lag, from: u64| (from..50_000).find(|&ms| waits.admit(7, lag, Time(ms)).is_ok());
         assert_eq!(admitted_at(Lag::None, 0), Some(0));
         assert_eq!(admitted_at(Lag::Some, 10), Some(14));
         assert_eq!(admitted_at(Lag::Some, 16), Some(16));
         assert_eq!(admitted_at(Lag::Much, 20), Some(1_020));
+        assert_eq!(admitted_at(Lag::Blocking, 2_000), Some(12_000));
     }
 }

@@ -71,6 +71,7 @@ impl Client {
         match route_of(request, context.dispatcher) {
             Route::One(shard, key)
                 if command.is_none()
+                    && !request.is_large_claim(context.dispatcher)
                     && self.is_movable(request, context)
                     && (shard == context.dispatcher.own_shard() || !may_be_split()) =>
             {

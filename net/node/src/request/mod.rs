@@ -48,6 +48,7 @@ pub(crate) use self::long_command::{Ended, resume_long_command};
 use self::place::Place;
 pub(crate) use self::submit::RunningJob;
 use crate::admin::is_queued;
+use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::Attempt;
 use crate::wire::form::ReplyForm;
 
@@ -101,6 +102,12 @@ impl<'a, 'c> Request<'a, 'c> {
         }
     }
 
+    /// Such a write needs the whole preparation, even on one key.
+    #[inline(never)]
+    fn is_large_claim(&self, dispatcher: &Dispatcher<'_>) -> bool {
+        self.spec.is_write() && dispatcher.is_large_claim(|| self.bytes_count())
+    }
+
     /// The length of its arguments, staged or not.
     fn bytes_count(&self) -> usize {
         let Argv { args, staged } = self.argv;
@@ -124,7 +131,10 @@ impl Client {
             spec.takes(request.argv.args.len()),
             "its arguments were counted"
         );
-        if spec.has_one_key && request.first.is_none() {
+        if spec.has_one_key
+            && request.first.is_none()
+            && !request.is_large_claim(context.dispatcher)
+        {
             return self.route_and_attempt(request, context);
         }
         if self.checks.is_restricted {

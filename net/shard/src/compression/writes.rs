@@ -68,7 +68,7 @@ impl Shard {
         own.expected = Some((self.cache.share_of(key), bytes));
         (own.expected_until, own.reviewed_at) = (Time(now.time.0 + WATCH_MS), None);
         self.review_for_write(now.time);
-        self.compress_for_write(Some(key), bytes, now) == Some(Lag::Much)
+        self.compress_for_write(Some(key), bytes, now) >= Some(Lag::Much)
     }
 
     /// The same for a batch of items from another node or a snapshot. True if it should wait.
@@ -126,6 +126,11 @@ impl Shard {
         );
         (pressure >= Pressure::Evicting).then_some(())?;
         let is_refusing = pressure == Pressure::Refusing;
+        let lack = if is_refusing {
+            Lag::Blocking
+        } else {
+            Lag::Much
+        };
         let awaits_lesson = outlook.awaited.is_some_and(|(of, is_training)| {
             share.is_none_or(|share| of.contains(share)) && (is_training || is_refusing)
         });
@@ -137,7 +142,7 @@ impl Shard {
             && bytes >= *COMPRESSED_BYTES.start()
             && self.cache.lacks_room(key, outlook.margin_bytes)
         {
-            return Some(Lag::Much);
+            return Some(lack);
         }
         let left_bytes = if is_refusing { 0 } else { LEFT_BYTES_MAX };
         let has_backlog = self.pay_for(bytes, left_bytes) || is_refusing && self.has_fast_pass();
@@ -146,7 +151,7 @@ impl Shard {
                 && (is_refusing || bytes > PAGE_BYTES)
                 && self.cache.lacks_room(key, bytes + PAGE_BYTES) =>
             {
-                Lag::Much
+                lack
             }
             () if awaits_lesson && bytes >= *COMPRESSED_BYTES.start() => Lag::Some,
             () => Lag::None,

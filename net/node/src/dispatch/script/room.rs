@@ -5,7 +5,7 @@ use fulmar_shard::Now;
 
 use crate::dispatch::compression::learn;
 use crate::dispatch::held_shards::HeldShards;
-use crate::dispatch::room::WAIT_MS_MAX;
+use crate::dispatch::room::wait_ms_max;
 
 /// A script that writes less never waits once it has begun.
 const STEP_BYTES: usize = 32 << 10;
@@ -53,10 +53,10 @@ impl ScriptRoom {
                 learn(lesson, host);
             }
         });
-        self.lacking_since = (lag == Lag::Much).then(|| self.lacking_since.unwrap_or(now.time));
+        self.lacking_since = (lag >= Lag::Much).then(|| self.lacking_since.unwrap_or(now.time));
         let goes_on = self
             .lacking_since
-            .is_none_or(|since| now.time.0 >= since.0 + WAIT_MS_MAX);
+            .is_none_or(|since| now.time.0 >= since.0 + wait_ms_max(lag));
         if goes_on {
             self.written_bytes = 0;
         }
