@@ -73,7 +73,7 @@ pub use keyspace::{
 pub use locks::{KeyLock, Resumption};
 pub use memcached_counts::{MemcachedCounter, MemcachedCounts};
 pub use memory::{
-    Account, Balancer, Budget, Buffer, Charge, Claim, Denial, Engines, Held, Input,
+    Account, Balancer, Budget, Buffer, Charge, Claim, ClientCharge, Denial, Engines, Held, Input,
     OVERDRAFT_BYTES_MAX, Purpose, Shortage, Transit, UNASKED_BYTES_MAX, Writes,
     share_reserve_bytes,
 };

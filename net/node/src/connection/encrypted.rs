@@ -64,6 +64,16 @@ impl Encryption {
         }
     }
 
+    pub(super) fn undecrypted_bytes(&self) -> usize {
+        self.stream().map_or(0, TlsStream::undecrypted_bytes)
+    }
+
+    pub(super) fn shrink(&mut self) {
+        if let Self::Tls { stream, .. } = self {
+            stream.shrink();
+        }
+    }
+
     pub(super) fn buffered_bytes(&self) -> usize {
         self.stream().map_or(0, TlsStream::buffered_bytes)
     }

@@ -19,7 +19,16 @@ const SPARED_STALLED_MS: u64 = 3_000;
 /// The same for a client whose unread reply may have the only copy of what it has removed.
 const TAKER_STALLED_MS: u64 = 60_000;
 
+/// What an idle client takes, and what TLS adds to that. Both are measured as resident memory.
+const IDLE_BYTES: usize = 2_200;
+const TLS_IDLE_BYTES: usize = 5_000;
+
 impl Connection {
+    /// The memory of a client without buffers.
+    pub(crate) fn idle_bytes(is_encrypted: bool) -> usize {
+        IDLE_BYTES + usize::from(is_encrypted) * TLS_IDLE_BYTES
+    }
+
     /// Reports its memory to the dispatcher, including bytes that are being sent.
     #[inline(always)]
     pub(crate) fn account(&mut self, dispatcher: &mut Dispatcher<'_>) {
@@ -132,6 +141,15 @@ impl Connection {
             || self.output.pushed_bytes() > 0;
         let bytes = self.unsent_bytes() + self.unparsed_bytes() + self.session.arriving_bytes();
         (bytes > OUTPUT_BYTES_MAX && (is_stalled || is_growing && even_growing)).then_some(bytes)
+    }
+
+    /// The memory of a client that may be disconnected because too many hold some. It must have all the replies to what was
+    /// executed, or have stopped reading them.
+    pub(crate) fn bytes_in_crowd(&self) -> Option<usize> {
+        let client = self.session.client()?;
+        let is_answered = self.unsent_bytes() == 0 && self.output.pending_count() == 0;
+        let may_go = is_answered || self.reader.writes_first && !client.has_removed_last();
+        (may_go && self.accounted_bytes > 0).then_some(self.accounted_bytes)
     }
 
     /// Disconnects it for its memory, unless it is closing already.

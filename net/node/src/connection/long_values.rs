@@ -24,7 +24,7 @@ const TAIL_BYTES_MAX: usize = 512;
 const RECEIVES_UNTIL_FORGOTTEN: u8 = 64;
 /// The most bytes, except for the rest of a piece, that are received from one connection before others are
 /// served.
-const BYTES_AT_A_TIME: usize = 256 * 1_024;
+pub(super) const BYTES_AT_A_TIME: usize = 256 * 1_024;
 
 /// Whether long values are expected on a connection.
 #[derive(Default)]

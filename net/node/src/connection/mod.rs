@@ -10,11 +10,12 @@ mod late_replies;
 mod limits;
 mod long_values;
 mod refusal;
+mod short_steps;
 mod states;
 
 use fulmar_engine::Time;
 use fulmar_protocol::node::Goodbye;
-use fulmar_shard::Now;
+use fulmar_shard::{ClientCharge, Now};
 use long_values::LongValues;
 
 pub(crate) use self::encrypted::Encryption;
@@ -65,6 +66,8 @@ pub(crate) struct Connection {
     phase: Phase,
     is_shut_down: bool,
     accounted_bytes: usize,
+    /// What a client takes apart from its buffers.
+    pub(crate) charge: Option<ClientCharge>,
     /// When it was last served, or received or sent something.
     pub(crate) progress_at: Time,
     reader: Reader,
@@ -113,6 +116,7 @@ impl Connection {
             phase: Phase::Open,
             is_shut_down: false,
             accounted_bytes: 0,
+            charge: None,
             progress_at: dispatcher.now().time,
             reader: Reader::default(),
             listed: Listed::default(),

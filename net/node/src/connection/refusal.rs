@@ -8,6 +8,8 @@ use crate::host::Socket;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     TooMany,
+    /// Nothing can be evicted for more clients.
+    NoMemory,
     /// It is on another machine, in protected mode.
     Protected,
 }
@@ -15,14 +17,15 @@ pub(crate) enum Refusal {
 impl Refusal {
     const fn text(self, service: Service) -> &'static [u8] {
         match (self, service) {
-            (Self::TooMany, Service::Http) => {
+            (Self::TooMany | Self::NoMemory, Service::Http) => {
                 b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
             }
-            (Self::TooMany, Service::Memcached) => b"ERROR Too many open connections\r\n",
+            (Self::TooMany | Self::NoMemory, Service::Memcached) => b"ERROR Too many open connections\r\n",
             (Self::Protected, Service::Memcached) => {
  b"SERVER_ERROR protected mode is on and there is no password, so only clients of the server's own machine are accepted\r\n"
  }
             (Self::TooMany, _) => b"-ERR max number of clients reached\r\n",
+            (Self::NoMemory, _) => b"-ERR max number of clients reached: maxmemory has no room for more\r\n",
             (Self::Protected, Service::Http) => {
                 b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
             }

@@ -106,19 +106,24 @@ impl<B: Backend> Core<'_, B> {
         mut service: Service,
         is_encrypted: bool,
     ) {
+        let mut charge = None;
         if service.is_for_clients() {
             if self.process.is_closed_to_others() && !is_local(&*socket) {
                 return self.refuse(&*socket, service, is_encrypted, Refusal::Protected);
             }
             let clients = &self.process.clients;
-            if !clients.try_enter(service) {
+            let may_use_tls =
+                is_encrypted || self.process.tls.is_some() && service.understands_tls();
+            charge = (self.dispatcher.memory).admit_client(Connection::idle_bytes(may_use_tls));
+            if charge.is_none() || !clients.try_enter(service) {
                 let beyond = match service {
                     Service::Http => Some(Service::Pages),
                     Service::Resp if is_local(&*socket) => Some(Service::Operator),
                     _ => None,
                 };
                 let Some(beyond) = beyond.filter(|&beyond| clients.try_enter(beyond)) else {
-                    return self.refuse(&*socket, service, is_encrypted, Refusal::TooMany);
+                    let refusal = charge.map_or(Refusal::NoMemory, |_| Refusal::TooMany);
+                    return self.refuse(&*socket, service, is_encrypted, refusal);
                 };
                 service = beyond;
             }
@@ -143,7 +148,10 @@ impl<B: Backend> Core<'_, B> {
         };
         let id = self.connections.insert(|id| {
             let dispatcher = &self.dispatcher;
-            Box::new(Connection::new(id, socket, service, encryption, dispatcher))
+            let mut connection =
+                Box::new(Connection::new(id, socket, service, encryption, dispatcher));
+            connection.charge = charge;
+            connection
         });
         match service {
             Service::InboundNode => self.inbound.push(id),

@@ -1,5 +1,7 @@
 //! Moves memory between shards, and disconnects the clients that hold too much.
 
+use std::cmp::Reverse;
+
 use fulmar_shard::Balancer;
 
 use super::Core;
@@ -24,6 +26,7 @@ impl<B: Backend> Core<'_, B> {
         }
         if std::mem::take(&mut self.dispatcher.memory.must_shed) {
             self.shed();
+            self.thin_crowd();
         }
     }
 
@@ -44,6 +47,37 @@ impl<B: Backend> Core<'_, B> {
         {
             self.dispatcher.wait(Wake::Memory, ConnectionId::NOBODY);
         }
+    }
+
+    /// The last resort if thousands of clients hold a little each, and nothing can be evicted for them.
+    fn thin_crowd(&mut self) {
+        if !self.dispatcher.memory.is_crowded() {
+            return;
+        }
+        let mut holders: Vec<_> = (self.connections.ids().into_iter())
+            .filter_map(|id| {
+                let connection = self.connections.get_mut(id)?;
+                let is_spared = connection.client_state()?.is_no_evict;
+                Some((is_spared, Reverse(connection.bytes_in_crowd()?), id))
+            })
+            .collect();
+        holders.sort_unstable();
+        let held_bytes = holders.iter().map(|(_, bytes, _)| bytes.0).sum();
+        let mut lacking = self.dispatcher.memory.bytes_to_shed(held_bytes);
+        for (_, Reverse(bytes), id) in holders {
+            if lacking == 0 {
+                break;
+            }
+            lacking = lacking.saturating_sub(bytes);
+            self.shed_client(id, bytes);
+        }
+    }
+
+    fn shed_client(&mut self, id: ConnectionId, bytes: usize) {
+        if let Some(connection) = self.connections.get_mut(id) {
+            connection.shed(bytes);
+        }
+        self.settle(id);
     }
 
     /// If memory is short, disconnects the client of the node that holds the most, if that is this core's.
@@ -67,11 +101,7 @@ impl<B: Backend> Core<'_, B> {
         if memory.has_largest(largest.map_or(0, |(rank, ..)| rank))
             && let Some((_, bytes, id)) = largest.filter(|_| is_needed)
         {
-            self.connections
-                .get_mut(id)
-                .into_iter()
-                .for_each(|connection| connection.shed(bytes));
-            self.settle(id);
+            self.shed_client(id, bytes);
         }
     }
 }

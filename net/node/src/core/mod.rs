@@ -412,11 +412,8 @@ impl<'n, B: Backend> Core<'n, B> {
                     connection.receive(received, &mut self.dispatcher, &mut self.pool);
                 self.network.recycle(buffer);
                 // A connection with work left must not lose its next turn.
-                if connection.may_receive_value() && progress == Progress::Idle {
-                    let bytes_count;
-                    (bytes_count, progress) =
-                        connection.receive_value(&mut self.dispatcher, &mut self.pool);
-                    self.handle.counters.received_bytes.add(bytes_count as u64);
+                if connection.receive == Receive::Idle && progress == Progress::Idle {
+                    progress = self.receive_rest(id);
                 }
                 self.follow(id, progress);
             } else {
@@ -425,6 +422,23 @@ impl<'n, B: Backend> Core<'n, B> {
         } else if let Some(buffer) = completion.buffer {
             self.network.recycle(buffer);
         }
+    }
+
+    /// Reads the rest of a value or a command that a limited receive has cut.
+    #[inline(never)]
+    fn receive_rest(&mut self, id: ConnectionId) -> Progress {
+        let step_bytes = (self.dispatcher.memory).input_bytes_each(self.connections.count());
+        let (bytes_count, progress) = match (self.connections.get_mut(id), step_bytes) {
+            (Some(connection), _) if connection.may_receive_value() => {
+                connection.receive_value(&mut self.dispatcher, &mut self.pool)
+            }
+            (Some(connection), Some(bytes)) => {
+                connection.complete_command(bytes, &mut self.dispatcher, &mut self.pool)
+            }
+            _ => return Progress::Idle,
+        };
+        self.handle.counters.received_bytes.add(bytes_count as u64);
+        progress
     }
 
     /// Handles a receive that brought no bytes: the end of the stream, a cancellation, a missing buffer, or

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_cluster::ShardIndex;
 use fulmar_engine::Time;
-use fulmar_shard::{Account, Charge, OVERDRAFT_BYTES_MAX, Shortage};
+use fulmar_shard::{Account, Charge, ClientCharge, OVERDRAFT_BYTES_MAX, Shortage};
 
 use crate::process::Process;
 use crate::process::core_handle::CoreHandle;
@@ -19,8 +19,10 @@ const RETURNED_STEP_BYTES: usize = 512 * 1_024;
 /// While memory is tight, the input of all clients gets this fraction of the limit, and at least so much on each core.
 const INPUT_DIVISOR: usize = 32;
 const INPUT_BYTES_MIN: usize = OVERDRAFT_BYTES_MAX / 4;
-/// The least that one client then receives at a time. With the rest of the receive before, it fits a new buffer.
-const STEP_BYTES_MIN: usize = 2 * 1_024;
+/// The least that one client then receives at a time.
+const STEP_BYTES_MIN: usize = 512;
+/// Memory is tight when the buffers of a core's clients take this much.
+const TIGHT_BYTES: usize = OVERDRAFT_BYTES_MAX / 2;
 /// The most pages that are emptied in a turn for buffers that are filled already.
 const PAGES_PER_TURN: usize = 2;
 
@@ -74,6 +76,13 @@ impl<'n> Memory<'n> {
 
     // --- counting ---
 
+    /// Counts what a new client takes while it is idle; `None` if there is no memory for it.
+    pub(crate) fn admit_client(&mut self, bytes: usize) -> Option<ClientCharge> {
+        let charge = self.process.budget.admit_client(bytes)?;
+        self.is_short |= self.process.budget.available() < 0;
+        Some(charge)
+    }
+
     /// Updates the memory of one connection.
     #[inline]
     pub(crate) fn account(&mut self, before: usize, after: usize) {
@@ -114,6 +123,7 @@ impl<'n> Memory<'n> {
         self.must_limit_input |=
             self.is_tight() && !std::mem::replace(&mut self.has_limited_input, true);
         self.charge.set(self.bytes());
+        self.must_shed |= self.is_crowded();
         let counters = &self.process.thread(self.own.index()).counters;
         counters.connection_bytes.set(self.connection_bytes as u64);
         // The control thread leaves eviction to the cores.
@@ -123,7 +133,7 @@ impl<'n> Memory<'n> {
     /// Whether clients' input must be taken in small steps.
     #[inline]
     pub(crate) fn is_tight(&self) -> bool {
-        self.connection_bytes - self.nodes_bytes > OVERDRAFT_BYTES_MAX / 2
+        self.connection_bytes - self.nodes_bytes > TIGHT_BYTES
     }
 
     /// While input is limited: the part of each of this core's connections.
@@ -186,6 +196,20 @@ impl<'n> Memory<'n> {
     /// Whether the buffers take more than they may for long.
     pub(crate) fn are_buffers_large(&self) -> bool {
         self.process.budget.are_buffers_large(self.is_short)
+    }
+
+    /// Whether the fixed base is used up, and this core's clients have a part in that.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.is_tight() && self.process.budget.excess_bytes() > 0
+    }
+
+    /// How much has to be freed then, of the `held_bytes` of the clients that may be disconnected.
+    pub(crate) fn bytes_to_shed(&self, held_bytes: usize) -> usize {
+        self.limit_overdraft();
+        match self.process.budget.excess_bytes() {
+            0 => 0,
+            excess => (excess + RETURNED_STEP_BYTES).min(held_bytes.saturating_sub(TIGHT_BYTES)),
+        }
     }
 
     /// Whether clients that make no progress keep memory from others: in buffers, or as leases.

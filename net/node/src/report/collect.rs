@@ -126,7 +126,7 @@ pub(crate) fn node_stats(process: &Process) -> NodeStats {
     for core in &process.cores {
         shards.add(&core.shard_stats());
     }
-    shards.engine.reserved_bytes += process.budget.buffers_bytes() as u64;
+    shards.engine.reserved_bytes += process.budget.charged_bytes() as u64;
     let mut commands = CommandCounts::default();
     for spec in &COMMANDS {
         for core in &process.cores {
@@ -188,7 +188,7 @@ pub(crate) fn totals(process: &Process, unix_ms: i64) -> Totals {
         unix_ms,
         counts: [0; 4],
         forwards_count: process.total(|counters| &counters.forwards_sent),
-        used_bytes: process.budget.buffers_bytes() as u64,
+        used_bytes: process.budget.charged_bytes() as u64,
         durations: Durations::default(),
     };
     for spec in &COMMANDS {

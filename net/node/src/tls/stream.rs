@@ -185,6 +185,16 @@ impl TlsStream {
         std::mem::take(&mut self.outgoing)
     }
 
+    /// What has arrived of the next record.
+    pub(crate) fn undecrypted_bytes(&self) -> usize {
+        self.incoming.len()
+    }
+
+    /// Frees the spare memory of the input.
+    pub(crate) fn shrink(&mut self) {
+        self.incoming = self.incoming.as_slice().to_vec();
+    }
+
     /// The memory of the buffers.
     pub(crate) fn buffered_bytes(&self) -> usize {
         self.incoming.capacity() + self.outgoing.capacity()

@@ -3,6 +3,7 @@
 //! ```text
 //! Budget --+-- each shard's limit
 //!          +-- each Account ---- Charges, one for each owner
+//!          +-- the clients ----- a ClientCharge for each
 //!          +-- free memory, the last of which is a reserve for Claims
 //! ```
 //! A shard takes free memory before it evicts, and a long buffer is [reserved](Charge::reserve) before it is allocated.
@@ -13,6 +14,7 @@ mod balance;
 mod balancer;
 mod charge;
 mod claim;
+mod clients;
 mod policy;
 mod room;
 mod share_balance;
@@ -30,6 +32,8 @@ use fulmar_engine::Eviction;
 pub use self::balancer::Balancer;
 pub use self::charge::{Account, Buffer, Charge};
 pub use self::claim::Claim;
+use self::clients::ClientBytes;
+pub use self::clients::ClientCharge;
 pub use self::policy::{
     Denial, Input, OVERDRAFT_BYTES_MAX, Purpose, UNASKED_BYTES_MAX, Writes, share_reserve_bytes,
 };
@@ -55,6 +59,7 @@ pub struct Budget {
     /// What long commands, replies and messages take on their way, in buffers or in shards.
     in_transit: AtomicUsize,
     turn: Mutex<Turn>,
+    clients: Mutex<ClientBytes>,
     /// When a connection was last seen that has waited too long.
     starving_at: AtomicU64,
     /// What long replies have borrowed, and whether one has done so since the last tick.
@@ -89,6 +94,7 @@ impl Budget {
             deferred: AtomicUsize::new(0),
             accounts: Default::default(),
             turn: Mutex::default(),
+            clients: Mutex::default(),
             starving_at: AtomicU64::new(0),
             in_transit: AtomicUsize::new(0),
             loan: AtomicUsize::new(0),

@@ -16,6 +16,10 @@ pub const OVERDRAFT_BYTES_MAX: usize = 8 << 20;
 const LOANS_BYTES_MAX: [usize; 3] = [8 << 20, 12 << 20, 16 << 20];
 /// What is left of the overdraft beside a whole loan.
 const OVERDRAFT_BYTES_MIN: usize = 2 << 20;
+/// So much of the base is for the first few hundred clients.
+pub(super) const CLIENTS_FREE_BYTES: usize = 1 << 20;
+/// And so much for those for whom the items can't make room.
+pub(super) const CLIENTS_BASE_BYTES_PER_SHARD: usize = 3 << 20;
 /// A reply up to this length may use the overdraft as well.
 const SHORT_REPLY_BYTES: usize = 1 << 20;
 /// The replies that are on their way evict at most this fraction of the limit.
@@ -199,15 +203,21 @@ impl Budget {
 
     /// About the longest reply that could be reserved now. This asks no shard.
     pub fn reply_room(&self) -> usize {
+        self.loan_bytes_max()
+            .saturating_add_signed(self.obtainable_bytes(self.limit() / REPLY_DIVISOR))
+            .max(SHORT_REPLY_BYTES)
+    }
+
+    /// What would be available after evicting at most so much, going by the last tick.
+    fn obtainable_bytes(&self, evicted_max: usize) -> isize {
         let sum = |all: &[AtomicUsize]| all.iter().map(|bytes| bytes.load(Relaxed)).sum::<usize>();
         let evictable = if self.has_reserve() {
             sum(&self.evictable)
         } else {
             usize::MAX
         };
-        (self.loan_bytes_max() + evictable.min(self.limit() / REPLY_DIVISOR) + sum(&self.unused))
-            .saturating_add_signed(self.available())
-            .max(SHORT_REPLY_BYTES)
+        self.available()
+            .saturating_add_unsigned(evictable.min(evicted_max) + sum(&self.unused))
     }
 
     fn lend(&self, bytes: usize) {
@@ -249,6 +259,20 @@ impl Budget {
     }
 
     // --- connections ---
+
+    /// Whether the limit has room for another client of `bytes`, beside those that take `taken`.
+    pub(super) fn fits_client(&self, bytes: usize, taken: usize) -> bool {
+        taken + bytes <= self.limit() / 2
+            && self.obtainable_bytes(self.limit()) >= bytes.cast_signed()
+    }
+
+    /// What clients and buffers take beyond all that the base has for them.
+    pub fn excess_bytes(&self) -> usize {
+        let bytes_max = OVERDRAFT_BYTES_MAX
+            + CLIENTS_BASE_BYTES_PER_SHARD * self.shards_count()
+            + self.reserve_bytes() / 2;
+        (self.overdraft_bytes() + self.client_bytes().from_base).saturating_sub(bytes_max)
+    }
 
     /// What an incomplete command may hold without asking. This is less while buffers take much beyond the limit.
     pub fn unasked_bytes_max(&self) -> usize {

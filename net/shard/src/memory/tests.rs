@@ -108,3 +108,19 @@ fn clients_take_turns_while_much_is_in_transit_and_wait_for_five_seconds() {
     first.set(0, &budget);
     assert_eq!(admit(second, 5_002), Ok(()));
 }
+
+#[test]
+fn a_full_node_admits_some_clients_and_keeps_the_place_of_one_that_leaves() {
+    let budget = Budget::new(64 << 20, 1, Eviction::Never);
+    let mut clients = Vec::from_iter((0..8).map(|_| budget.admit_client(1 << 20)));
+    assert_eq!(budget.charged_bytes(), 7 << 20);
+    let mut rest = Charge::new(Account::Commands, &budget);
+    rest.set(budget.available().unsigned_abs());
+    clients.extend((0..5).map(|_| budget.admit_client(1 << 20)));
+    assert_eq!(clients.iter().flatten().count(), 8 + 3);
+    clients[2] = None;
+    assert_eq!(budget.available(), 0);
+    assert!(budget.admit_client(1 << 20).is_some());
+    clients.clear();
+    assert_eq!(budget.charged_bytes(), rest.bytes());
+}

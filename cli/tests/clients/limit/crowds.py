@@ -1,0 +1,91 @@
+"""Thousands of clients of a full server hold a little memory each. The process stays within its limit and its base."""
+
+import collections
+import contextlib
+import socket
+import ssl
+import time
+
+from certificates import Certificates
+from checks import check
+from harness import Skip, free_port, raise_nofile_limit, require, status_field
+from limit.long_values import fill
+from resp import Connection, encode
+
+LIMIT = 48 << 20
+PIPELINE = 12
+
+
+@contextlib.contextmanager
+def crowd(context, policy, count, is_encrypted=False):
+    """Yields a connection to a full server, and as many of `count` sockets as it has admitted."""
+    if not raise_nofile_limit(count + 200):
+        raise Skip("the hard limit of open files is too low")
+    with contextlib.ExitStack() as stack:
+        pair, tls_port = stack.enter_context(Certificates()).server, free_port()
+        tls = {"tls_port": tls_port, "tls_cert_file": pair.certificate, "tls_key_file": pair.key, "tls_auth_clients": "no"}
+        server = stack.enter_context(context.serve(max_memory=LIMIT, eviction=policy, compression="off", **tls))
+        fill(server.port, LIMIT, "long", "")
+        first, links, client = stack.enter_context(Connection(server.port, 30)), [], ssl._create_unverified_context()
+        before = status_field(server.pid, "VmHWM")
+        with contextlib.suppress(ConnectionError, ssl.SSLError):
+            while len(links) < count:
+                link = stack.enter_context(socket.create_connection(("127.0.0.1", tls_port if is_encrypted else server.port), 30))
+                link = stack.enter_context(client.wrap_socket(link)) if is_encrypted else link
+                link.sendall(encode("EXISTS", "k"))
+                if link.recv(200) != b":0\r\n":
+                    break
+                links.append(link)
+        idle = status_field(server.pid, "VmHWM")
+        yield first, links
+        peak, allowed = status_field(server.pid, "VmHWM"), LIMIT + server.base_bytes
+        context.note(f"{policy}: {len(links)} clients, {(idle - before) // len(links)} B each; {before >> 20} to {peak >> 20} of {allowed >> 20} MiB")
+        require(peak <= allowed, f"{peak >> 20} MiB, but {allowed >> 20} are allowed")
+
+
+def write(first, links, value_bytes, pauses):
+    """Sends a pipeline on each link, and counts the first words of the replies. An empty one stands for a closed connection."""
+    if pauses:
+        first.ok("CLIENT", "PAUSE", 60_000, "WRITE")
+    for link in links:
+        with contextlib.suppress(ConnectionError, ssl.SSLError):
+            link.sendall(encode("SET", "k", "v" * value_bytes) * PIPELINE)
+    time.sleep(0.5)
+    first.ok("CLIENT", "UNPAUSE")
+    words = collections.Counter()
+    for link in links:
+        try:
+            with link.makefile("rb") as replies:
+                words.update(replies.readline()[:4].strip() for _ in range(PIPELINE))
+        except (ConnectionError, ssl.SSLError):
+            words[b""] += PIPELINE
+    return words
+
+
+@check(timeout=120, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)
+def keys_make_room_for_them(context):
+    with crowd(context, "allkeys-lru", 9_000) as (first, links):
+        words = write(first, links, 300, pauses=True)
+        require(words == {b"+OK": 9_000 * PIPELINE}, f"{words}")
+        require(first.ok("DBSIZE") > 2_000, "too many keys were evicted")
+
+
+@check(timeout=120, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)
+def without_eviction_the_admitted_get_their_replies(context):
+    for is_encrypted in (False, True):
+        with crowd(context, "noeviction", 9_000, is_encrypted) as (first, links):
+            require(500 < len(links) < 9_000, f"{len(links)} were admitted")
+            words = write(first, links, 3_000, pauses=False)
+            require(set(words) <= {b"+OK", b"-OOM"}, f"{words}")
+            require(first.ok("EXPIRE", "piece", 100) == 1, "the reserve is gone")
+
+
+@check(timeout=120, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)
+def too_many_waiting_commands_cost_connections_and_no_keys(context):
+    for is_encrypted in (False, True):
+        with crowd(context, "noeviction", 4_000, is_encrypted) as (first, links):
+            keys_count = first.ok("DBSIZE")
+            words = write(first, links, 6_000, pauses=True)
+            context.note(f"{words}")
+            require(words[b"+OK"] + words[b"-OOM"] > 200 * PIPELINE, f"{words}")
+            require(first.ok("DBSIZE") >= keys_count, "keys are gone")
