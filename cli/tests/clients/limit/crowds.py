@@ -74,7 +74,7 @@ def keys_make_room_for_them(context):
 def without_eviction_the_admitted_get_their_replies(context):
     for is_encrypted in (False, True):
         with crowd(context, "noeviction", 9_000, is_encrypted) as (first, links):
-            require(500 < len(links) < 9_000, f"{len(links)} were admitted")
+            require(400 < len(links) < 9_000, f"{len(links)} were admitted")
             words = write(first, links, 3_000, pauses=False)
             require(set(words) <= {b"+OK", b"-OOM"}, f"{words}")
             require(first.ok("EXPIRE", "piece", 100) == 1, "the reserve is gone")

@@ -21,7 +21,7 @@ const TAKER_STALLED_MS: u64 = 60_000;
 
 /// What an idle client takes, and what TLS adds to that. Both are measured as resident memory.
 const IDLE_BYTES: usize = 2_200;
-const TLS_IDLE_BYTES: usize = 5_000;
+const TLS_IDLE_BYTES: usize = 6_000;
 
 impl Connection {
     /// The memory of a client without buffers.
@@ -147,7 +147,7 @@ impl Connection {
     /// executed, or have stopped reading them.
     pub(crate) fn bytes_in_crowd(&self) -> Option<usize> {
         let client = self.session.client()?;
-        let is_answered = self.unsent_bytes() == 0 && self.output.pending_count() == 0;
+        let is_answered = self.output.is_empty() && !self.is_sending();
         let may_go = is_answered || self.reader.writes_first && !client.has_removed_last();
         (may_go && self.accounted_bytes > 0).then_some(self.accounted_bytes)
     }

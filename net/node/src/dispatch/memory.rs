@@ -35,6 +35,8 @@ pub(crate) struct Memory<'n> {
     nodes_bytes: usize,
     /// What it was when the budget was last told.
     told_bytes: usize,
+    /// Memory is tight when the rest is at least this.
+    tight_bytes: usize,
     charge: Charge,
     /// Room for buffers that are filled in this turn, and counted by its end.
     pub(crate) reserved: Charge,
@@ -62,6 +64,7 @@ impl<'n> Memory<'n> {
             connection_bytes: 0,
             nodes_bytes: 0,
             told_bytes: 0,
+            tight_bytes: TIGHT_BYTES,
             charge: Charge::new(Account::Connections, &process.budget),
             reserved: Charge::new(Account::Connections, &process.budget),
             is_short: false,
@@ -104,6 +107,12 @@ impl<'n> Memory<'n> {
 
     /// To be called once a tick.
     pub(crate) fn tick(&mut self) {
+        // With clients in the fixed base, that has no room for a burst.
+        self.tight_bytes = if self.process.budget.has_clients_in_base() {
+            0
+        } else {
+            TIGHT_BYTES
+        };
         self.has_limited_input &= self.is_tight();
         self.tell_budget();
     }
@@ -133,7 +142,7 @@ impl<'n> Memory<'n> {
     /// Whether clients' input must be taken in small steps.
     #[inline]
     pub(crate) fn is_tight(&self) -> bool {
-        self.connection_bytes - self.nodes_bytes > TIGHT_BYTES
+        self.connection_bytes - self.nodes_bytes >= self.tight_bytes
     }
 
     /// While input is limited: the part of each of this core's connections.
@@ -208,7 +217,9 @@ impl<'n> Memory<'n> {
         self.limit_overdraft();
         match self.process.budget.excess_bytes() {
             0 => 0,
-            excess => (excess + RETURNED_STEP_BYTES).min(held_bytes.saturating_sub(TIGHT_BYTES)),
+            excess => {
+                (excess + RETURNED_STEP_BYTES).min(held_bytes.saturating_sub(TIGHT_BYTES / 2))
+            }
         }
     }
 

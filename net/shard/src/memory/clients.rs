@@ -42,6 +42,11 @@ impl Budget {
         Some(ClientCharge { budget, bytes })
     }
 
+    /// Whether there are hundreds for whom the items could make no room.
+    pub fn has_clients_in_base(&self) -> bool {
+        self.client_bytes().from_base > 2 * CLIENTS_FREE_BYTES
+    }
+
     /// What buffers and clients take of the limit.
     pub fn charged_bytes(&self) -> usize {
         self.buffers_bytes() + self.client_bytes().from_limit
