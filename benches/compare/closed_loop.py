@@ -47,13 +47,16 @@ def numbered_key(number):
 
 
 def main(port, protocol, operation, requests, connections, pipeline, keys, value_bytes,
-         key_of=numbered_key):
-    """Runs the load; returns the figures."""
+         key_of=numbered_key, waits=False):
+    """Runs the load; returns the figures. With `waits`, WAIT 1 follows each batch."""
     generator, value = random.Random(1), b"x" * value_bytes
     batches = [b"".join(request(protocol, operation, key_of(generator.randrange(keys)), value)
                         for _ in range(pipeline))
                for _ in range(BATCHES_PREPARED)]
     wanted = pipeline * reply_bytes(protocol, operation, key_of(0), value)
+    if waits:
+        batches = [batch + b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n" for batch in batches]
+        wanted += len(b":1\r\n")
     links = {}
     poller = select.epoll()
     for _ in range(connections):

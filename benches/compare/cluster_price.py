@@ -9,7 +9,9 @@ affects all equally:
     own         one of two nodes, no replicas, keys that it owns: a client that follows MOVED
     forwarded   the same nodes, keys that the other owns: any other client
     replicated  one of two nodes, one replica, keys that it owns
-    valkey, redis8   their clusters of a primary and its replica, if peers.py finds them
+    confirmed   the same, in a share with CONFIRM replicas
+    beside      the same nodes, keys of another share
+    valkey, redis8   their clusters of a primary and its replica, if peers.py finds them; +wait: with WAIT 1 after each batch
 
 CPU is utime + stime from /proc, per node: the one that the client talks to, and the other. Each node's idle CPU use is
 subtracted and printed.
@@ -132,21 +134,21 @@ def peer_pair(binary: str, directory: pathlib.Path, port: int) -> tuple[Server, 
     return primary, replica
 
 
-def keys_of(slots):
+def keys_of(slots, prefix=b"key"):
     """Keys of equal length in these slots."""
     keys, number = [], 0
     while len(keys) < KEYS:
-        key = b"key:%012d" % number
+        key = b"%b:%012d" % (prefix, number)
         number += 1
         if slots is None or crc16(key) % 16384 in slots:
             keys.append(key)
     return keys
 
 
-def load(port, operation, requests, pipeline, value_bytes, keys):
+def load(port, operation, requests, pipeline, value_bytes, keys, waits=False):
     """Runs the client on the second CPU."""
     return closed_loop.main(port, "redis", operation, requests, CONNECTIONS, pipeline, len(keys),
-                            value_bytes, keys.__getitem__)
+                            value_bytes, keys.__getitem__, waits)
 
 
 def main():
@@ -169,14 +171,19 @@ def main():
             servers += plain
             doubled = pair(binary, directory, options.port + 20, 1)
             servers += doubled
+            ruled = pair(binary, directory, options.port + 25, 1)
+            servers += ruled
+            ruled[0].ask("SHARE", "SET", "jobs", "PREFIX", "job:", "CONFIRM", "replicas")
             own, other = keys_of(plain[0].slots()), keys_of(plain[1].slots())
             subjects = {"single": ((single,), keys_of(None)), "own": (plain, own),
                         "forwarded": (plain, other),
-                        "replicated": (doubled, keys_of(doubled[0].slots()))}
+                        "replicated": (doubled, keys_of(doubled[0].slots())),
+                        "confirmed": (ruled, keys_of(ruled[0].slots(), b"job")),
+                        "beside": (ruled, keys_of(ruled[0].slots()))}
             for offset, kind in enumerate(peers.NEWEST):
                 if peer := peers.binary(kind):
                     servers += peer_pair(peer, directory, options.port + 30 + 10 * offset)
-                    subjects[kind] = (servers[-2:], keys_of(None))
+                    subjects[kind] = subjects[f"{kind}+wait"] = (servers[-2:], keys_of(None))
             measure(subjects, options)
         finally:
             for server in servers:
@@ -205,13 +212,13 @@ def measure(subjects, options):
         for operation in ("get", "set"):
             for pipeline, requests in REQUESTS.items():
                 for name, (nodes, keys) in subjects.items():
-                    is_left_out = name in ("replicated", *peers.NEWEST) and operation == "get"
+                    is_left_out = name not in ("single", "own", "forwarded", "confirmed") and operation == "get"
                     if is_left_out or options.pipeline not in (None, pipeline):
                         continue
                     before = [node.cpu_seconds() for node in nodes]
                     started = time.monotonic()
                     figures = load(nodes[0].port, operation, requests, pipeline,
-                                   options.value_bytes, keys)
+                                   options.value_bytes, keys, name.endswith("+wait"))
                     time.sleep(0.3)
                     elapsed = time.monotonic() - started
                     used = [(node.cpu_seconds() - cpu - idle[node.port] * elapsed) / requests * 1e6

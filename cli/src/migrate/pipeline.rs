@@ -42,9 +42,15 @@ pub(super) fn error_in(reply: &Value) -> Option<String> {
 
 /// Whether an error says that its command was not executed, and may be later.
 pub(super) fn is_passing(error: &str) -> bool {
-    ["TRYAGAIN ", "CLUSTERDOWN ", "LOADING ", "BUSY "]
-        .iter()
-        .any(|code| error.starts_with(code))
+    [
+        "TRYAGAIN ",
+        "CLUSTERDOWN ",
+        "NOREPLICAS ",
+        "LOADING ",
+        "BUSY ",
+    ]
+    .iter()
+    .any(|code| error.starts_with(code))
 }
 
 /// The same, or that it may have been executed: for commands that can be repeated.

@@ -34,6 +34,8 @@ pub struct Share {
     pub flash_parts: [u64; 2],
     /// `None`: that of the cache. Never `Auto`.
     pub eviction: Option<Eviction>,
+    /// Replies about its keys wait for the replicas.
+    pub is_confirmed: bool,
 }
 
 impl Share {
@@ -53,6 +55,7 @@ impl Share {
             reserve_bytes: 0,
             flash_parts: [0, Self::WHOLE],
             eviction: None,
+            is_confirmed: false,
         }
     }
 
@@ -148,6 +151,29 @@ impl Shares {
         longer
             .all(|(other, _)| self.of_key(database, &other.bytes) == share)
             .then_some(share)
+    }
+
+    /// Those whose replies wait for the replicas.
+    pub fn confirmed(&self) -> impl Iterator<Item = &Share> {
+        self.all.iter().filter(|share| share.is_confirmed)
+    }
+
+    /// Whether a key is in one of these: in this database, or without one in any.
+    #[inline]
+    pub fn confirms(&self, database: Option<Database>, key: &[u8]) -> bool {
+        let confirms = |database| self[self.of_key(database, key)].is_confirmed;
+        database.map_or_else(
+            || (0..DATABASES_COUNT_MAX).map(Database).any(confirms),
+            confirms,
+        )
+    }
+
+    /// The same for some key with this prefix.
+    pub fn may_confirm_prefix(&self, database: Option<Database>, prefix: &[u8]) -> bool {
+        let all = self.by_prefix.iter().map(|(other, _)| &other.bytes[..]);
+        all.filter(|other| other.starts_with(prefix))
+            .chain([prefix])
+            .any(|key| self.confirms(database, key))
     }
 
     /// The share with this name.

@@ -114,7 +114,7 @@ impl ServerError {
     pub(crate) fn is_temporary(&self) -> bool {
         matches!(
             self.code(),
-            "TRYAGAIN" | "CLUSTERDOWN" | "BUSY" | "READONLY" | "LOADING"
+            "TRYAGAIN" | "CLUSTERDOWN" | "NOREPLICAS" | "BUSY" | "READONLY" | "LOADING"
         )
     }
 

@@ -57,6 +57,14 @@ pub enum Bug {
     IgnoresLeaseHolders,
     /// A copy answers before its client's earlier commands are executed.
     CopyOvertakes,
+    /// A read of a share with CONFIRM does not wait for the replicas.
+    ShowsUnconfirmed,
+    /// A minority confirms writes to such a share.
+    ConfirmsInBranch,
+    /// A primary that loses its range sends the replies that it holds.
+    ConfirmsWhenDeposed,
+    /// Such a share goes on empty while its copies are cut off.
+    IgnoresMissingCopies,
     /// Approximate trimming keeps a hundred entries of any size.
     TrimsByCountOnly,
     /// A snapshot begins a large value with a long key again whenever its TTL changes.

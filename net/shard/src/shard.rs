@@ -57,6 +57,8 @@ pub struct Shard {
     paused_reads: RangeSet,
     /// Ranges whose writes wait for a transaction.
     pub reservations: Reservations,
+    /// The ranges in which the present script has used keys of shares with `CONFIRM replicas`.
+    pub scripted_ranges: Vec<Range>,
     pub(crate) memo: Memo,
     /// The last `flush_all` of memcached.
     pub delayed_flush: DelayedFlush,
@@ -128,6 +130,7 @@ impl Shard {
             paused_writes: RangeSet::EMPTY,
             paused_reads: RangeSet::EMPTY,
             reservations: Reservations::default(),
+            scripted_ranges: Vec::new(),
             memo: Memo::default(),
             delayed_flush: DelayedFlush::default(),
             memcached_counts: MemcachedCounts::default(),
@@ -214,12 +217,19 @@ impl Shard {
     pub fn try_hand_over(&mut self, range: Range, successor: NodeId) -> bool {
         let is_ready = self.reservations.owner(range.index()).is_none()
             && !self.consumers.locks.has_range(range)
-            && (self.replication()).is_some_and(|one| one.is_caught_up(range, successor));
+            && (self.replication())
+                .is_some_and(|one| one.is_caught_up(range, successor) && !one.is_confirming(range));
         if is_ready && self.paused_writes.contains(range) {
             self.paused_reads.insert(range);
             self.consumers.intents.abort_reads();
         }
         is_ready
+    }
+
+    /// Its replication, for what needs no access to the items.
+    #[inline]
+    pub fn replication_mut(&mut self) -> Option<&mut fulmar_cluster::replication::Replication> {
+        Some(&mut self.replica.as_mut()?.replication)
     }
 
     /// Ends the pause of all ranges.

@@ -193,6 +193,11 @@ fn checked(key: String, value: &str) -> Verdict {
         .map(|number| number.to_string())
         .filter(|number| number == value && error_of(number).is_none());
     let value = number.unwrap_or_else(|| serde_json::Value::from(value).to_string());
+    let value = if key == "shares" {
+        format!("[{value}]")
+    } else {
+        value
+    };
     match error_of(&value) {
         None => Verdict::Setting(key, value),
         Some(error) => Verdict::Check(format!(

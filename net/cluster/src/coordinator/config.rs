@@ -30,6 +30,8 @@ pub struct Config {
     pub direct_members_max: usize,
     /// Time between a promotion and rebuilding the lost copies elsewhere.
     pub rebuild_delay_ms: u64,
+    /// Some writes are refused while their range has no replica.
+    pub needs_replicas: bool,
     /// How long this node waits at most for others to take its ranges when it leaves.
     pub leave_ms: u64,
     /// After a restart of all, the members are likely to have snapshots, even if this one has none.
@@ -54,6 +56,7 @@ impl Config {
             minority: Minority::Serve,
             direct_members_max: DIRECT_MEMBERS_MAX,
             rebuild_delay_ms: REBUILD_DELAY_MS,
+            needs_replicas: false,
             leave_ms: LEAVE_MS,
             expects_snapshots: false,
             format_level: FormatLevel::NEWEST,

@@ -188,6 +188,7 @@ impl Coordinator {
         if shares.keys().any(|node| !capacities[node].is_stand_in) {
             shares.retain(|node, _| !capacities[node].is_stand_in);
         }
+        let stayers = Vec::from_iter(shares.keys().copied());
         let load = |node: &NodeId, count: usize| {
             count * usize::from(u16::MAX) / usize::from(capacities[node].weight.max(1))
         };
@@ -247,6 +248,7 @@ impl Coordinator {
             }
             table.push(copies);
         }
+        needed.extend(self.replace_leavers(topology, (leaving, &stayers), &mut table));
         let is_done =
             |(id, waited): (&NodeId, &bool)| (*waited || !needed.contains(id)).then_some(*id);
         change.removed = leaving.iter().filter_map(is_done).collect();
@@ -322,7 +324,11 @@ impl Coordinator {
         if let Some(table) = &mut change.table {
             for range in plan.waiting {
                 let copies = topology.copies(range);
-                change.removed.retain(|&node| node != copies.primary);
+                let is_needed = |node| {
+                    node == copies.primary
+                        || self.config.needs_replicas && copies.is_complete_at(node)
+                };
+                change.removed.retain(|&node| !is_needed(node));
                 table[usize::from(range.index())] = copies.clone();
             }
         }

@@ -44,6 +44,7 @@ mod operator_tests;
 mod outbox;
 mod proposal;
 mod receive;
+mod redundancy;
 mod relayed;
 mod requests;
 mod restart;

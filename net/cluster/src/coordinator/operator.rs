@@ -193,10 +193,10 @@ impl Coordinator {
     pub(super) fn may_move(&self) -> bool {
         let is_kept = self.now < self.operator.keep_until
             && !self.decided.as_deref().is_some_and(Topology::is_whole);
-        self.schedule.may_rebuild(self.now)
+        let is_due = self.schedule.may_rebuild(self.now)
             && !self.absences.delay_rebuilding(self.now)
-            && !is_kept
-            && !self.operator.moves().is_paused
+            && !is_kept;
+        (is_due || self.lacks_needed_replicas()) && !self.is_paused()
     }
 
     pub(super) fn is_paused(&self) -> bool {
@@ -207,6 +207,9 @@ impl Coordinator {
         let mut limits = self.config.limits;
         if let Some(count) = self.operator.moves().learners_per_node_max {
             limits.learners_per_node_max = usize::from(count.get());
+        } else if self.lacks_needed_replicas() {
+            // So the primaries can choose which ranges go first.
+            limits.learners_per_node_max = usize::MAX;
         }
         limits
     }

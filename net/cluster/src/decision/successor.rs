@@ -293,6 +293,16 @@ impl Candidates {
             None if self.has_restored(node, range) => Merit::of_grade(Grade::Stale),
             None => Merit::default(),
         };
+        // The last primary has waited for its replicas, but not for a learner that had yet to follow it.
+        let is_late = |&replica: &NodeId| {
+            self.has_copies(replica) && self.position_of(replica, range).is_none()
+        };
+        if merit.term < copies.term
+            && copies.learners.contains(&node)
+            && copies.replicas.iter().any(is_late)
+        {
+            merit.grade = merit.grade.min(Grade::Stale);
+        }
         merit.is_from_stop = merit.grade == Grade::Stale
             && copies.is_complete_at(node)
             && self.stopped.contains(&node);

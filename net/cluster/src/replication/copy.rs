@@ -17,6 +17,7 @@ mod tests;
 
 use std::borrow::Cow;
 
+use super::confirmations::RangeConfirmations;
 use super::limits::DROP_ITEMS_PER_STEP;
 use super::merge::{Gaps, Invalidations, Point};
 use super::{Address, CopyPosition, Fork, History, LogOffset, Store};
@@ -77,6 +78,7 @@ pub(super) struct RangeCopy {
     pub(super) unsaved: Option<Box<Invalidations>>,
     /// Earlier invalidations that the range's primary has not confirmed yet, the oldest first.
     pub(super) discarded: Vec<Invalidations>,
+    pub(super) confirmations: RangeConfirmations,
 }
 
 /// Whether a copy holds something, and what it has agreed on with its primary. `has_answer` means that it
@@ -162,6 +164,7 @@ impl RangeCopy {
             backed_up_at: Point::default(),
             unsaved: None,
             discarded: Vec::new(),
+            confirmations: RangeConfirmations::default(),
         }
     }
 

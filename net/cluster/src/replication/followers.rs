@@ -108,7 +108,7 @@ impl Replication {
             return false;
         };
         if self.senders[position].hear(header, now) {
-            self.hearing = Some(position);
+            (self.hearing, self.confirmations.has_news) = (Some(position), true);
         }
         self.hearing.is_some()
     }

@@ -20,6 +20,7 @@
 //! | at the turn's end and on every tick | `advance`, `poll_merges` |
 
 mod codec;
+mod confirmations;
 mod copies;
 mod copy;
 mod cut;
@@ -47,6 +48,7 @@ pub use codec::{
     ControlEncoder, EntryEncoder, HEADER_BYTES, ReplicationError, decode_control, decode_entry,
     pass_entry,
 };
+pub use confirmations::{CONFIRMATION_MS_MAX, Confirmation, Obstacle};
 pub use copy::Role;
 pub use cut::{Cut, Flow};
 pub use digest::{Digest, DigestWalk, NoDigest};

@@ -1,5 +1,6 @@
 //! One core's replication: its copies, and the log of what is written. `followers` and `primaries` are its two sides.
 
+use super::confirmations::Confirmations;
 use super::copies::Copies;
 use super::copy::{RangeCopy, Role};
 use super::key_set::KeySet;
@@ -90,6 +91,7 @@ pub struct Replication {
     pub(super) keys: KeySet,
     pub(super) counts: Counts,
     pub(super) merges: Merges,
+    pub(super) confirmations: Confirmations,
     pub(super) cluster: Option<ClusterId>,
     /// No write has followed the snapshot of the restored copies on this node.
     pub(super) is_snapshot_final: bool,
@@ -137,6 +139,7 @@ impl Replication {
             keys: KeySet::new(),
             counts: Counts::default(),
             merges: Merges::default(),
+            confirmations: Confirmations::default(),
             cluster: None,
             is_snapshot_final: false,
             applying: None,
@@ -169,6 +172,13 @@ impl Replication {
     pub fn log_change(&mut self, range: Range, key: &[u8], now: Time) -> Option<Stamp> {
         let stamp = self.log(range, LogKind::Changed(key), now);
         stamp.filter(|_| self.format_level >= FormatLevel::EFFECTS)
+    }
+
+    /// Logs a write that changes nothing, so that the followers have something to acknowledge.
+    pub(super) fn log_nothing(&mut self, range: Range, now: Time) {
+        self.begin_command();
+        self.spare_other_copies();
+        self.log_change(range, range.any_key().as_bytes(), now);
     }
 
     /// The longest changes that [`log_effect`](Self::log_effect) takes; 0 until all members understand effects.
@@ -329,6 +339,7 @@ impl Replication {
         if self.is_tracking() {
             self.advance_tracking(now);
         }
+        self.advance_missed_holders(now);
         if self.copies.has_outdated() {
             self.copies.empty_outdated(self.lacks_room());
         }

@@ -75,6 +75,7 @@ impl Replication {
                 .iter_mut()
                 .for_each(|copy| copy.gaps.truncate(Term::default()));
         }
+        self.note_missed_holders(topology);
         let mut promoted = RangeSet::EMPTY;
         self.primary_ranges = RangeSet::EMPTY;
         for place in 0..self.copies.count() {

@@ -22,6 +22,8 @@ impl FormatLevel {
     pub const SHARES: Self = Self::RECEIPTS;
     /// Release 0.4: late copies and invalidations are merged.
     pub const MERGES: Self = Self(4);
+    /// Also shares with `CONFIRM replicas`.
+    pub const CONFIRMATIONS: Self = Self::MERGES;
     /// The members' memory, and members that only vote.
     pub const MEMORY: Self = Self::MERGES;
     /// Values come with the times of their last use, and followers set the pace of full syncs.

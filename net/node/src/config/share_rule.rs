@@ -24,6 +24,7 @@ pub struct ShareRule {
     pub(crate) min: Option<Size>,
     pub(crate) max: Option<Size>,
     pub(crate) policy: Option<Eviction>,
+    pub(crate) is_confirmed: bool,
 }
 
 /// On each node.
@@ -59,10 +60,20 @@ impl ShareRule {
         }
         let has_keys = !(rule.prefixes.is_empty() && rule.databases.is_empty());
         match rule.name == Share::DEFAULT_NAME {
-            true if has_keys || rule.policy.is_some() => Err("the share 'default' has all other keys and follows maxmemory-policy, so it takes only MIN and MAX".into()),
+            true if has_keys || rule.policy.is_some() => Err("the share 'default' has all other keys and follows maxmemory-policy, so it takes only MIN, MAX and CONFIRM".into()),
             false if !has_keys => Err("a share needs a PREFIX or a DB".into()),
             _ => Ok(rule),
         }
+    }
+
+    /// Whether a server can keep it that has so many replicas; `None`: it is in no cluster.
+    pub(crate) fn check_replicas(&self, replicas: Option<u8>) -> Result<(), String> {
+        let reason = match replicas {
+            None if self.is_confirmed => "this server is in no cluster; start it with --cluster",
+            Some(0) if self.is_confirmed => "this cluster has --replicas 0",
+            _ => return Ok(()),
+        };
+        Err(format!("CONFIRM needs a replica, but {reason}"))
     }
 
     fn set(&mut self, option: &str, value: &[u8]) -> Result<(), String> {
@@ -91,6 +102,10 @@ impl ShareRule {
             }
             "MIN" => self.min.replace(size()?).is_some(),
             "MAX" => self.max.replace(size()?).is_some(),
+            "CONFIRM" if !value.eq_ignore_ascii_case(b"replicas") => {
+                return Err(expected("the word replicas"));
+            }
+            "CONFIRM" => std::mem::replace(&mut self.is_confirmed, true),
             "POLICY" => {
                 let own = Eviction::ALL
                     .into_iter()
@@ -109,7 +124,7 @@ impl ShareRule {
             }
             _ => {
                 return Err(format!(
-                    "'{option}' is none of PREFIX, DB, MIN, MAX and POLICY"
+                    "'{option}' is none of PREFIX, DB, MIN, MAX, POLICY and CONFIRM"
                 ));
             }
         };
@@ -163,7 +178,12 @@ impl fmt::Display for ShareRule {
             .try_for_each(|size| write!(f, " MAX {size}"))?;
         self.policy
             .iter()
-            .try_for_each(|&policy| write!(f, " POLICY {}", maxmemory_policy(policy)))
+            .try_for_each(|&policy| write!(f, " POLICY {}", maxmemory_policy(policy)))?;
+        f.write_str(if self.is_confirmed {
+            " CONFIRM replicas"
+        } else {
+            ""
+        })
     }
 }
 

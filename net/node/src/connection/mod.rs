@@ -509,7 +509,7 @@ impl Connection {
 
     /// Closes the connection if its client's user was deleted. A transaction that has done so itself still gets its reply.
     pub(crate) fn renew_user(&mut self, dispatcher: &Dispatcher<'_>) {
-        let is_replying = self.output.pending_count() > 0;
+        let is_replying = self.output.pending_count() + self.output.passed_count() > 0;
         if (self.session.client_mut()).is_some_and(|client| {
             !(client.renew(dispatcher) || client.state.is_closing && is_replying)
         }) {

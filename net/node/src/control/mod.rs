@@ -304,6 +304,8 @@ impl<'n> Control<'n> {
         self.follow_operators(now);
         self.leave_if_due(now);
         self.follow_memory_limit(now);
+        self.coordinator
+            .set_needs_replicas(self.process.confirmed_shares().is_some());
         self.find_cluster(now);
         self.follow_coordinator(now, dispatcher);
         self.check_copies(now);

@@ -35,6 +35,9 @@ impl<B: Backend> Core<'_, B> {
                 self.fill_late(held.destination, held.reply);
             }
         }
+        if !self.dispatcher.confirmations.replies.is_empty() {
+            self.fill_confirmed();
+        }
         for shard in std::mem::take(&mut self.dispatcher.wakeups.written) {
             if self.process.cores[shard.index()].notify() {
                 self.doorbells.push(u32::from(shard.0));

@@ -577,6 +577,7 @@ impl<'n, B: Backend> Core<'n, B> {
             origin,
             reply,
             writes,
+            confirmation,
             us,
         }) = resume_long_command(&mut self.dispatcher, called, load, |id| {
             self.connections.get_mut(id)?.client_mut()
@@ -601,6 +602,15 @@ impl<'n, B: Backend> Core<'n, B> {
             connection.output.is_held |= connection
                 .client_mut()
                 .is_some_and(|client| client.has_news());
+        }
+        if let Some(confirmation) = confirmation {
+            let is_write =
+                origin.id == fulmar_commands::table::CommandId::EXEC || origin.id.spec().is_write();
+            return self.dispatcher.hold_until_confirmed(
+                (destination, reply),
+                (confirmation, is_write),
+                false,
+            );
         }
         match writes.is_empty() {
             true => self.fill_late(destination, reply),

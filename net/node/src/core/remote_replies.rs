@@ -27,6 +27,23 @@ impl<B: Backend> Core<'_, B> {
         }
     }
 
+    /// Passes on the replies that have waited for confirmation.
+    pub(super) fn fill_confirmed(&mut self) {
+        for held in self.dispatcher.take_settled_replies() {
+            if let Some((inquiry, nodes)) = held.inquiry.zip(self.dispatcher.nodes_mut()) {
+                nodes.answer_inquiry(&inquiry, Reply::Bytes(held.reply.bytes));
+                continue;
+            }
+            if held.is_passed
+                && let Some(connection) = self.connections.get_mut(held.destination.connection)
+            {
+                connection.output.lend(&mut self.pool);
+                connection.output.end_passed();
+            }
+            self.fill_late(held.destination, held.reply);
+        }
+    }
+
     /// Looks for the receipt of a write whose range is this node's by now.
     fn answer_inquiry(&mut self, inquiry: Box<Forward>) {
         match (
@@ -35,6 +52,11 @@ impl<B: Backend> Core<'_, B> {
         ) {
             (Returned::Done(reply), Some(nodes)) => {
                 nodes.answer_inquiry(&inquiry, Reply::Bytes(reply.bytes));
+            }
+            (Returned::Unconfirmed, _) => {
+                if let Some(held) = self.dispatcher.confirmations.replies.last_mut() {
+                    held.inquiry = Some(inquiry);
+                }
             }
             (_, Some(nodes)) => nodes.keep(inquiry),
             (_, None) => {}
@@ -83,6 +105,7 @@ impl<B: Backend> Core<'_, B> {
                         Some(Returned::Failed(failure)) => {
                             connection.fill_from_node(reply_id, form, Err(failure), dispatcher)
                         }
+                        Some(Returned::Unconfirmed) => continue,
                         later => {
                             waiting.push(id);
                             if let (None | Some(Returned::NotNow), Some(nodes)) =

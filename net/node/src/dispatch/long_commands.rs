@@ -12,6 +12,7 @@ use fulmar_engine::Database;
 use fulmar_shard::{Account, Charge};
 
 use super::Dispatcher;
+use super::confirmations::ConfirmedRanges;
 use super::fiber::Fiber;
 use super::locks::Locked;
 use super::receipts::DueReceipt;
@@ -78,6 +79,7 @@ pub(crate) struct LongCommand<'n> {
     pub(crate) reply: Replies,
     pub(crate) rest: Option<Box<RestOfQueue>>,
     pub(crate) receipt: Option<Box<DueReceipt>>,
+    pub(crate) confirmed: ConfirmedRanges,
     /// Until then a script runs only if its core is not loaded.
     pub(crate) rests_until_us: u64,
 }
@@ -112,6 +114,7 @@ impl<'n> LongCommand<'n> {
             reply: Replies::default(),
             rest: None,
             receipt: None,
+            confirmed: ConfirmedRanges::new(),
             rests_until_us: 0,
         }
     }

@@ -16,6 +16,7 @@ mod batches;
 mod cleanups;
 mod collected_room;
 mod compression;
+pub(crate) mod confirmations;
 mod cuts;
 pub(crate) mod fanout;
 pub(crate) mod fiber;
@@ -161,6 +162,7 @@ pub(crate) struct Dispatcher<'n> {
     rests_until_ms: u64,
     sync_pacer: Option<sync_pacer::SyncPacer>,
     pub(crate) held_replies: Vec<HeldReply>,
+    pub(crate) confirmations: confirmations::Confirmations,
     /// The key of the input that is being received, if that has been routed already.
     pub(crate) prefetched: Option<Prefetched>,
     pub(crate) scripts: Rc<CoreScripts<'n>>,
@@ -216,6 +218,7 @@ impl<'n> Dispatcher<'n> {
             rests_until_ms: 0,
             sync_pacer: None,
             held_replies: Vec::new(),
+            confirmations: confirmations::Confirmations::default(),
             placement: process.placement(),
             prefetched: None,
             clock: TurnClock::new(&*process.host),
@@ -352,6 +355,7 @@ impl<'n> Dispatcher<'n> {
         if let Some(nodes) = &mut self.nodes {
             self.handle.counters.turn_at.set(self.clock.now().time.0);
             nodes.start_turn(self.clock.now().cluster_time());
+            self.confirmations.refresh(self.process);
         }
         if self.cleanups.has_news {
             self.cleanups.resume(&self.contenders, self.now());

@@ -26,7 +26,7 @@ use super::room::{bytes_of, stores};
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::shards::token::Tokens;
 
-pub(super) type Command<'a> = (&'static CommandSpec, &'a [&'a [u8]]);
+pub(crate) type Command<'a> = (&'static CommandSpec, &'a [&'a [u8]]);
 
 /// Shows that a request has passed all checks. Whatever calls handlers asks for it.
 #[derive(Clone, Copy)]

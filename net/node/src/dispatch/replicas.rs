@@ -58,6 +58,7 @@ impl Dispatcher<'_> {
         let (shard, cuts) = (tokens.shard(self.own), &self.process.outgoing_cuts);
         self.has_unsent_writes = self.apply_cuts(shard);
         self.compression.is_due |= shard.has_new_strings() && self.may_compress();
+        self.settle_confirmations(shard);
         let has_reports = self.worker.turn((self.own, &mut tokens), self.process, now);
         let shard = tokens.shard(self.own);
         if shard.replication().is_some_and(Replication::awaits_backup) {
@@ -80,6 +81,7 @@ impl Dispatcher<'_> {
             .is_some_and(Replication::is_sole_primary);
         let pressure = is_sole_primary.then(|| self.report_to_leader(&mut tokens));
         self.lead_cuts(is_sole_primary, &mut tokens);
+        self.settle_confirmations(tokens.shard(self.own));
         self.set_gate(tokens.shard(self.own), pressure.as_ref());
         has_reports
     }

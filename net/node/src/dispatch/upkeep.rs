@@ -95,6 +95,12 @@ impl<'n> Dispatcher<'n> {
             .held_replies
             .iter()
             .map(|held| held.reply.bytes.len())
+            .chain(
+                self.confirmations
+                    .replies
+                    .iter()
+                    .map(|held| size_of_val(held) + held.reply.bytes.capacity()),
+            )
             .sum();
         self.memory.account_nodes(heap_bytes + held_bytes);
     }

@@ -38,6 +38,7 @@ pub(crate) struct CoreHandle {
     /// The last published statistics of its shard.
     shard_stats: Mutex<ShardStats>,
     pub(crate) findings: Mutex<Findings>,
+    pub(crate) confirmations: Mutex<crate::stats::commands::ConfirmationCounts>,
     pub(crate) comparison: Mutex<fulmar_engine::Comparison>,
     /// Its shard is making room for a full sync.
     pub(crate) holds_back_syncs: AtomicBool,
@@ -68,6 +69,7 @@ impl CoreHandle {
             commands: CommandCounters::default(),
             shard_stats: Mutex::new(shard_stats),
             findings: Mutex::default(),
+            confirmations: Mutex::default(),
             comparison: Mutex::default(),
             holds_back_syncs: AtomicBool::new(false),
         }

@@ -1,8 +1,9 @@
 //! Changes to the rules of shares, and the way of their limits to the budget.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, Release};
 
-use fulmar_engine::{Eviction, Share};
+use fulmar_engine::{Eviction, Share, Shares};
 
 use super::Process;
 use crate::client::state::ClientState;
@@ -27,7 +28,9 @@ impl Process {
         stamp: Stamp,
     ) -> Result<(), String> {
         records.change(&rule.name, Some(rule.clone()), stamp);
-        if records.rules().all(|rule| rule.name == Share::DEFAULT_NAME) {
+        if rule.min.or(rule.max).is_some()
+            && records.rules().all(|rule| rule.name == Share::DEFAULT_NAME)
+        {
             return Err("'default' has all memory until there is another share".into());
         }
         Limits::of(records.rules(), self.conditions()).check()
@@ -116,6 +119,17 @@ impl Process {
             conditions.eviction,
             self.budget.shares().replaced_by(shares),
         );
+        if self.shares.version.load(Relaxed) > 0 || records.rules().any(|rule| rule.is_confirmed) {
+            self.shares.version.fetch_add(1, Release);
+        }
+    }
+
+    /// The shares, if one of them has `CONFIRM replicas`.
+    #[inline]
+    pub(crate) fn confirmed_shares(&self) -> Option<Arc<Shares>> {
+        (self.shares.version.load(Relaxed) > 0 && self.cluster.is_some())
+            .then(|| self.budget.shares())
+            .filter(|shares| shares.confirmed().next().is_some())
     }
 
     /// The own policy of a share that has all keys that a client may use in its database.

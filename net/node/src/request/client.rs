@@ -22,6 +22,7 @@ use crate::client::tracking::Tracking;
 use crate::cluster::map::endpoint::Endpoint;
 use crate::cluster::route::ClientMode;
 use crate::dispatch::Dispatcher;
+use crate::dispatch::confirmations::ConfirmedRanges;
 use crate::dispatch::halt::Attempt;
 use crate::dispatch::held_shards::HeldShards;
 use crate::dispatch::receipts::DueReceipt;
@@ -99,6 +100,10 @@ pub(crate) struct Client {
     pub(super) meter: Meter,
     /// Set while a write with an id is executed. One that ends later takes it along.
     pub(super) receipt: Option<Box<DueReceipt>>,
+    /// The same for a request whose reply may need [confirmation](super::confirmed).
+    pub(super) confirmed: Option<ConfirmedRanges>,
+    /// Set while such a request is placed.
+    pub(super) needs_primary: bool,
     /// A [long reply](super::jobs::long_reply) to its present command was given up.
     pub(crate) reads_at_once: bool,
     /// How often its present command was [split](super::jobs::split) or has used copies, and was aborted.
@@ -179,6 +184,8 @@ impl Client {
             checks: Checks::default(),
             meter: Meter::default(),
             receipt: None,
+            confirmed: None,
+            needs_primary: false,
             reads_at_once: false,
             aborts_count: 0,
             hot_order: HotOrder::default(),
@@ -211,8 +218,8 @@ impl Client {
         ClientMode {
             is_cluster_aware: self.state.is_cluster_client
                 || is_at_replica && !self.checks.is_whole,
-            reads_replicas: self.state.reads_replicas(),
-            is_at_replica,
+            reads_replicas: self.state.reads_replicas() && !self.needs_primary,
+            is_at_replica: is_at_replica && !self.needs_primary,
         }
     }
 

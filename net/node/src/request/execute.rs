@@ -135,7 +135,7 @@ impl Client {
 
     /// Executes a request that no other core can execute, since it needs several shards or its client's state.
     #[inline(never)]
-    fn execute_on_held(
+    pub(super) fn execute_on_held(
         &mut self,
         request: &mut Request<'_, '_>,
         command: Option<&ConnectionCommand<'_>>,
@@ -167,7 +167,7 @@ impl Client {
         } else if spec.scope == Scope::Script || is_exec && self.transaction.has_script() {
             self.admit_script(request, &mask, context)?;
         }
-        if self.try_split(request, &mask, context) {
+        if self.confirmed.is_none() && self.try_split(request, &mask, context) {
             return Ok(());
         } else if spec.id != CommandId::WATCH || Bug::RefusesWatch.is_on() {
             context.take(&mask)?;
@@ -189,11 +189,14 @@ impl Client {
                 .admit_long(context.contender, &mask, context.tokens)?;
         }
         let footprint = self.footprint((spec, request.argv.args), &mask, context.dispatcher);
-        let ready;
-        (ready, self.receipt) = context
+        let (ready, receipt) = context
             .dispatcher
             .prepare(&footprint, context.tokens)
             .map_err(|halt| context.queue_for_locks(halt, spec, &mask))?;
+        if self.confirmed.is_some() {
+            self.prepare_confirmed(request, context)?;
+        }
+        self.receipt = receipt;
         if is_exec
             && context.dispatcher.nodes().is_some()
             && self.transaction.guard_owner().is_some()
@@ -434,6 +437,7 @@ impl Client {
     fn may_take_steps(&self, request: &Request<'_, '_>, context: &Context<'_, '_>) -> bool {
         let is_large = || {
             context.dispatcher.process().has_large_collections()
+                && self.confirmed.is_none()
                 && matches!(request.form, ReplyForm::Resp(_) | ReplyForm::Node { .. })
                 && context.aside.is_none()
                 && (request.spec.is_write() || !self.state.tracking.is_on() && !self.reads_at_once)
@@ -444,7 +448,7 @@ impl Client {
 
 /// The shards that a request needs.
 #[inline(always)]
-fn route_of<'a>(request: &Request<'a, '_>, dispatcher: &Dispatcher<'_>) -> Route<'a> {
+pub(super) fn route_of<'a>(request: &Request<'a, '_>, dispatcher: &Dispatcher<'_>) -> Route<'a> {
     let (spec, args, placement) = (request.spec, request.argv.args, dispatcher.placement());
     match spec.scope {
         Scope::Script => parse_eval(spec, args).map_or(Route::Connection, |eval| {

@@ -145,6 +145,8 @@ pub(crate) fn try_again(
 pub(crate) enum Returned {
     /// It was executed.
     Done(Replies),
+    /// The same, but its reply waits for confirmation.
+    Unconfirmed,
     /// It is a long script, whose reply comes later.
     Detached,
     /// It can't be executed now.
@@ -168,7 +170,10 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         form,
     } = forward.destination;
     let (mut tokens, mut output) = (dispatcher.tokens(), Output::default());
-    let held_count = dispatcher.held_replies.len();
+    let (held_count, unconfirmed_count) = (
+        dispatcher.held_replies.len(),
+        dispatcher.confirmations.replies.len(),
+    );
     let failures =
         |dispatcher: &Dispatcher<'_>| forward.id.map(|id| dispatcher.commands().failed_count(id));
     let failed_count = failures(dispatcher);
@@ -185,6 +190,9 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
     let error = attempt.as_ref().map_or(&[][..], |replies| &replies.bytes);
     let is_unknown = has_failed && forward.stays_unknown_after(error);
     match attempt {
+        Ok(_) if context.dispatcher.confirmations.replies.len() > unconfirmed_count => {
+            Returned::Unconfirmed
+        }
         Ok(_) if context.dispatcher.held_replies.len() > held_count => Returned::Detached,
         _ if is_unknown => Returned::Failed(Failure::Unknown),
         Ok(replies)

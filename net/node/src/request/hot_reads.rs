@@ -89,6 +89,7 @@ impl Client {
 
     fn takes_hot_copies(&self, dispatcher: &Dispatcher<'_>) -> bool {
         !self.marks_shards()
+            && !self.needs_primary
             && self.aborts_count == 0
             && dispatcher.nodes().is_none_or(|nodes| {
                 nodes.shared().serving() == Serving::Everything && !self.mode().reads_replicas

@@ -1,8 +1,10 @@
 //! Continues a long command or script in the core's later turns.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
+use fulmar_cluster::replication::Confirmation;
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::CommandError;
 use fulmar_shard::ShardMask;
@@ -49,6 +51,7 @@ impl<'n> Context<'_, 'n> {
             is_plain: !client.mode().is_cluster_aware,
             is_untouched: client.state.is_no_touch && id != CommandId::TOUCH,
             receipt: client.receipt.take(),
+            confirmed: client.confirmed.take().unwrap_or_default(),
             ..LongCommand::new(
                 rest,
                 self.tokens.split_off(shards.iter()),
@@ -64,6 +67,7 @@ pub(crate) struct Ended {
     pub(crate) origin: CommandOrigin,
     pub(crate) reply: Replies,
     pub(crate) writes: LargeWrites,
+    pub(crate) confirmation: Option<Arc<Confirmation>>,
     /// The time since it began.
     pub(crate) us: u64,
 }
@@ -265,6 +269,7 @@ fn end<'n>(mut long: LongCommand<'n>, dispatcher: &mut Dispatcher<'n>) -> Ended 
     Ended {
         origin: long.origin,
         reply: form.frame(long.reply, &dispatcher.process().budget),
+        confirmation: dispatcher.begin_confirmation(long.confirmed, &mut long.tokens),
         writes: long.tokens.take_large_writes(),
         us: dispatcher.host().clock_us().saturating_sub(long.since_us),
     }

@@ -7,6 +7,7 @@
 //! place     here, on another node (`forward`), or on several (`gather`)?
 //! hot       can a copy of a hot key answer it?
 //! execute   take its shards, prepare it, run it, reply
+//! confirm   must the reply wait for the replicas?
 //! ```
 //!
 //! A session decodes a command and gives it to its [`Client`]. There it is done, or it halts: it is refused, or
@@ -18,6 +19,7 @@ mod acknowledgements;
 mod admit;
 mod answer;
 mod client;
+mod confirmed;
 mod context;
 mod execute;
 mod forward;
@@ -160,22 +162,16 @@ impl Client {
             return Ok(());
         }
         if context.dispatcher.nodes().is_some() {
-            let place = self.place(request, context.dispatcher)?;
-            if request.may_meet_hot_keys(context.dispatcher)
-                && self.try_hot_copies(request, place, context)?
+            if context.dispatcher.confirmations.shares.is_some()
+                && let Some(attempt) = self.attempt_confirmed(request, context)
             {
+                return attempt;
+            }
+            let Some(place) = self.place_unless_copied(request, context)? else {
                 return Ok(());
-            }
-            let may_write = spec.is_write() || spec.id == CommandId::EXEC;
-            if may_write {
-                self.record_writes(request, context.dispatcher);
-            }
-            self.has_used_links |= place != Place::Here;
-            match place {
-                Place::Here if may_write => return self.execute_paced(request, context),
-                Place::Here => {}
-                Place::Node(node) => return self.forward(request, node, context),
-                Place::Several => return self.gather(request, context),
+            };
+            if place != Place::Here || spec.is_write() || spec.id == CommandId::EXEC {
+                return self.attempt_at(place, request, context);
             }
         } else if request.may_meet_hot_keys(context.dispatcher)
             && self.try_hot_copies(request, Place::Here, context)?
@@ -183,6 +179,37 @@ impl Client {
             return Ok(());
         }
         self.execute(request, context)
+    }
+
+    /// Its place in a cluster; `None` if a hot copy answers it.
+    #[inline(always)]
+    fn place_unless_copied(
+        &mut self,
+        request: &Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt<Option<Place>> {
+        let place = self.place(request, context.dispatcher)?;
+        let is_copied = request.may_meet_hot_keys(context.dispatcher)
+            && self.try_hot_copies(request, place, context)?;
+        Ok((!is_copied).then_some(place))
+    }
+
+    #[inline(always)]
+    fn attempt_at(
+        &mut self,
+        place: Place,
+        request: &mut Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        if request.spec.is_write() || request.spec.id == CommandId::EXEC {
+            self.record_writes(request, context.dispatcher);
+        }
+        self.has_used_links |= place != Place::Here;
+        match place {
+            Place::Here => self.execute_paced(request, context),
+            Place::Node(node) => self.forward(request, node, context),
+            Place::Several => self.gather(request, context),
+        }
     }
 
     #[inline(never)]

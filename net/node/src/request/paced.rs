@@ -25,7 +25,10 @@ impl Client {
             context.output.writer().len(),
             context.output.reserved_count(),
         );
-        self.execute(request, context)?;
+        match context.dispatcher.confirmations.shares {
+            None => self.execute(request, context)?,
+            Some(_) => self.execute_confirmed(request, context)?,
+        }
         if !request.spec.has_one_key {
             context.dispatcher.limit_old_values(context.tokens);
         }

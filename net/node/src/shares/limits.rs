@@ -55,7 +55,10 @@ impl Limits {
         }
         limits.fit(conditions);
         if let [only] = &mut limits.shares[..] {
-            *only = Share::named(Share::DEFAULT_NAME);
+            *only = Share {
+                is_confirmed: only.is_confirmed,
+                ..Share::named(Share::DEFAULT_NAME)
+            };
         }
         limits
     }
@@ -76,6 +79,7 @@ impl Limits {
         let (mut share, name) = (
             Share {
                 eviction: rule.policy,
+                is_confirmed: rule.is_confirmed,
                 ..Share::named(&rule.name)
             },
             &rule.name,

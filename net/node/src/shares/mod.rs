@@ -13,7 +13,7 @@ mod records;
 mod tests;
 pub(crate) mod trends;
 
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::NodeId;
@@ -33,6 +33,8 @@ pub(crate) struct ShareRules {
     file: Option<Arc<RecordsFile>>,
     own: u64,
     pub(crate) common_bytes: AtomicUsize,
+    /// Counts the changes since a share first had CONFIRM.
+    pub(crate) version: AtomicU64,
 }
 
 impl ShareRules {
@@ -53,6 +55,7 @@ impl ShareRules {
             file,
             own: own.map_or(0, |own| own.0),
             common_bytes: AtomicUsize::new(0),
+            version: AtomicU64::new(0),
         };
         rules.update(host, |records, stamp| {
             match records.configure(&config.shares, stamp) {
@@ -132,6 +135,7 @@ impl Config {
     /// Why not.
     pub fn check_shares(&self) -> Result<(), String> {
         for (place, rule) in self.shares.iter().enumerate() {
+            rule.check_replicas(self.cluster.as_ref().map(|cluster| cluster.replicas))?;
             if self.shares[..place]
                 .iter()
                 .any(|other| other.name == rule.name)

@@ -54,6 +54,14 @@ impl Durations {
     }
 }
 
+/// How long a core's replies have waited for confirmation by the replicas, and how many did so in vain.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ConfirmationCounts {
+    pub(crate) durations: Durations,
+    pub(crate) us: u64,
+    pub(crate) failed_count: u64,
+}
+
 /// Counts by command: a dense array with 32 bytes a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counters(Box<[CommandCounts; CommandId::COUNT]>);

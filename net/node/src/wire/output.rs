@@ -51,6 +51,8 @@ pub(crate) struct Output {
     blocked_covered: usize,
     pieces: VecDeque<Piece>,
     pending_count: usize,
+    /// Pending replies that are not in that count.
+    passed_count: usize,
     next_id: u64,
     /// Pending replies whose commands are waiting to be tried again.
     delayed: Vec<ReplyId>,
@@ -138,6 +140,22 @@ impl Output {
         self.pending_count += 1;
         debug_assert!(self.pending_count <= self.pieces.len());
         id
+    }
+
+    /// The same for the reply of a command that is done, so that later commands may pass it.
+    pub(crate) fn reserve_passed(&mut self) -> ReplyId {
+        let id = self.reserve();
+        (self.pending_count, self.passed_count) = (self.pending_count - 1, self.passed_count + 1);
+        id
+    }
+
+    /// To be called just before such a reply is filled in.
+    pub(crate) fn end_passed(&mut self) {
+        (self.pending_count, self.passed_count) = (self.pending_count + 1, self.passed_count - 1);
+    }
+
+    pub(crate) fn passed_count(&self) -> usize {
+        self.passed_count
     }
 
     /// The number of places that were ever reserved.

@@ -220,6 +220,14 @@ impl Replies {
         rest
     }
 
+    /// The same, but a short reply leaves the buffer here.
+    pub(crate) fn take_from(&mut self, start: usize) -> Self {
+        match self.segments.is_empty() && self.bytes.len() - start < LEASED_BYTES_MIN {
+            true => self.bytes.drain(start..).as_slice().to_vec().into(),
+            false => self.split_off(start),
+        }
+    }
+
     /// The leases of all values, to be given back.
     pub fn take_leases(&mut self) -> impl Iterator<Item = Leased> + use<> {
         self.values_bytes = 0;

@@ -62,6 +62,7 @@ excuses! {
     LateCommit: "reference/differences.md", "another client's write to a watched key may come first";
     LaggingReplica: "internals/cluster.md", "nobody waits for it until it answers again, so the bound does not hold for it";
     SlowLink: "internals/cluster.md", "A burst that is already confirmed takes as long as the link needs for it";
+    Unconfirmed: "tasks/confirm.md", "writes are refused after a failure until a new copy is filled";
     FullReplica: "reference/memory.md", "A replica that is full and can't evict confirms no further write of the ranges concerned";
     LostMessage: "reference/differences.md", "`PUBLISH` and `SPUBLISH` reach all reachable nodes";
     OldFormatLevel: "tasks/upgrade.md", "scans may miss keys that move";

@@ -3,6 +3,7 @@
 //! A violation passes only by one of the `excuses`, which rest on what `timeline` has recorded.
 
 pub(crate) mod batches;
+pub(crate) mod confirmed;
 pub(crate) mod counters;
 mod excuses;
 pub(crate) mod expiry;
@@ -29,6 +30,7 @@ pub(crate) mod transactions;
 
 use std::fmt;
 
+use self::confirmed::Confirmed;
 use self::counters::Counters;
 pub(crate) use self::excuses::Case;
 pub use self::excuses::Excuse;
@@ -69,6 +71,7 @@ pub(crate) type Verdict = Result<(), Violation>;
 pub(crate) struct Checkers {
     pub(crate) timeline: Timeline,
     pub(crate) history: History,
+    pub(crate) confirmed: Confirmed,
     pub(crate) counters: Counters,
     pub(crate) guard: Guard,
     pub(crate) invalidations: Invalidations,
@@ -85,6 +88,7 @@ impl Checkers {
             invalidations: Invalidations::default(),
             losses: Losses::default(),
             history: History::default(),
+            confirmed: Confirmed::default(),
             counters: Counters::default(),
             guard: Guard::default(),
             messages: Messages::default(),

@@ -100,6 +100,12 @@ pub(crate) fn check_errors(
     };
     let has_long_script = || excuse(Excuse::BusyScript, timeline.had_long_script(case));
     let has_reason = match (reply.failure(), text.split(' ').next()) {
+        (Some(Failure::Unavailable | Failure::Unknown), _)
+            if super::confirmed::may_fail(timeline, case) =>
+        {
+            true
+        }
+        (_, Some("NOREPLICAS")) => false,
         (Some(Failure::Unavailable), _) => {
             excuse(
                 Excuse::Unavailable,

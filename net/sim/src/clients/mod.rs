@@ -5,6 +5,7 @@ mod audit;
 mod batches;
 mod caching;
 mod channels;
+mod confirmed;
 mod connection;
 mod crowd;
 pub(crate) mod documents;
@@ -135,6 +136,8 @@ pub(crate) enum Workload {
     Documents,
     /// Writes keys that fit the minimum of their share.
     Tenant,
+    /// Counts in a share with `CONFIRM replicas`.
+    Confirmed,
     /// Changes the rules of shares.
     ShareRules,
     /// Fills a key, and takes batches out of it.
@@ -250,6 +253,7 @@ impl Workload {
             Self::Groups => crowd::share_a_group(client).await,
             Self::Documents => documents::write_and_read(client).await,
             Self::Tenant => shares::write_within_minimum(client).await,
+            Self::Confirmed => confirmed::count_and_read(client).await,
             Self::ShareRules => shares::change_rules(client).await,
             Self::Filler => load::fill(client).await,
             Self::Batches => batches::fill_and_take(client).await,
@@ -269,6 +273,13 @@ impl Workload {
                 queues::take_rest(client).await
             }
             Self::Flush => {
+                // A last node would refuse it.
+                if client.scene.setup.has_confirmed_share {
+                    client
+                        .connect_for_good()
+                        .call(command!["SHARE", "DEL", "sure"])
+                        .await?;
+                }
                 load::flush(client).await;
                 None
             }

@@ -124,7 +124,7 @@ impl Reply {
             return None;
         };
         Some(match text.split(' ').next() {
-            Some("TRYAGAIN" | "CLUSTERDOWN" | "LOADING") => Failure::Unavailable,
+            Some("TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "NOREPLICAS") => Failure::Unavailable,
             Some("BUSY" | "MOVED" | "CROSSSLOT" | "EXECABORT") => Failure::Refused,
             Some("OOM") => Failure::OutOfMemory,
             // HTTP's words where RESP answers a long command with OOM.

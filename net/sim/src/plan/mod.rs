@@ -20,7 +20,7 @@ use crate::clients::{Role, Workload};
 use fulmar_cluster::coordinator::timing::LOADING_WAIT_MS;
 
 /// The bugs that this simulator must find. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
-pub const BUGS: [(Bug, &str); 37] = [
+pub const BUGS: [(Bug, &str); 41] = [
     (Bug::WritesIntoOpenCut, "Transfers"),
     (Bug::WaitsForQuorumForEver, ""),
     (Bug::WaitsAddUp, ""),
@@ -54,6 +54,10 @@ pub const BUGS: [(Bug, &str); 37] = [
     (Bug::ForgetsAges, "eviction: Lru, tenant_policy: None"),
     (Bug::IgnoresLeaseHolders, "HotWriter"),
     (Bug::CopyOvertakes, "HotWriter"),
+    (Bug::ShowsUnconfirmed, "Confirmed"),
+    (Bug::ConfirmsInBranch, "Confirmed"),
+    (Bug::ConfirmsWhenDeposed, "Confirmed"),
+    (Bug::IgnoresMissingCopies, "Confirmed"),
     (Bug::ReservesNoShards, "Crowd"),
     (Bug::IgnoresIntents, "Crowd"),
     (Bug::IgnoresLateCopies, "loads_after_crash: true"),
@@ -114,6 +118,7 @@ pub(crate) struct Setup {
     pub(crate) eviction: Eviction,
     /// That of the tenant's share; `None`: there are no shares.
     pub(crate) tenant_policy: Option<Eviction>,
+    pub(crate) has_confirmed_share: bool,
     pub(crate) compression: Compression,
     /// The disk for flash, which two of three nodes have.
     pub(crate) flash: Option<Disk>,
@@ -259,6 +264,19 @@ impl Plan {
                 pause_ms,
             }));
         }
+        setup.has_confirmed_share = setup.cores.len() > 1
+            && setup.replicas > 0
+            && !(setup.is_unruly || setup.is_upgraded || setup.is_memory_full)
+            && rng.u8(..3) == 0;
+        clients.extend(
+            (0..6)
+                .filter(|_| setup.has_confirmed_share)
+                .map(|_| Client {
+                    workload: Workload::Confirmed,
+                    seed: rng.u64(..),
+                    pause_ms: 60,
+                }),
+        );
         let duration_ms = last_ms.map_or(3_000, |ms| ms + 1_500);
         clients
             .iter_mut()
@@ -338,6 +356,7 @@ impl Setup {
                 pick(rng, &Eviction::ALL)
             },
             tenant_policy: None,
+            has_confirmed_share: false,
             times_holds: false,
             is_crowded: false,
             compression: Compression::Auto,

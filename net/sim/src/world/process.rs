@@ -284,11 +284,18 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
                 },
                 write_limit: None,
             }),
-        shares: Vec::from_iter(setup.tenant_policy.map(|policy| {
-            tenant_rule("", policy, setup)
-                .parse()
-                .expect("a valid rule")
-        })),
+        shares: (setup
+            .tenant_policy
+            .map(|policy| tenant_rule("", policy, setup))
+            .into_iter())
+        .chain(setup.has_confirmed_share.then(|| {
+            format!(
+                "sure PREFIX {} CONFIRM replicas",
+                crate::checkers::confirmed::SURE
+            )
+        }))
+        .map(|rule| rule.parse().expect("a valid rule"))
+        .collect(),
         prefix_separators: Some(":".to_owned()),
         hot_key_rps: 10,
         hot_copy_ms: setup.hot_copy_ms,

@@ -153,6 +153,16 @@ impl RangeCopy {
         }
     }
 
+    /// A learner that is about to follow counts as complete only once it has this write.
+    pub(in crate::replication) fn handle_last_write(&mut self, seq: Seq) {
+        if matches!(self.state, State::Starting { .. })
+            && self.role() == super::Role::Learner
+            && self.is_complete()
+        {
+            self.freshness = Freshness::Stale { goal: Some(seq) };
+        }
+    }
+
     /// All writes up to `seq` have arrived.
     #[inline]
     pub(in crate::replication) fn handle_reached(&mut self, seq: Seq) {

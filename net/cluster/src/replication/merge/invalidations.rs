@@ -151,10 +151,8 @@ impl Replication {
         let first = self.primary_ranges.iter().next();
         if let Some(range) = first {
             let earlier = self.merges.last_swap.map_or(0, |(_, bits)| bits);
-            // A write that changes nothing, so that WAIT, a hand-over and a failover count the swap.
-            self.begin_command();
-            self.spare_other_copies();
-            self.log_change(range, range.any_key().as_bytes(), now);
+            // So WAIT, a hand-over and a failover count the swap.
+            self.log_nothing(range, now);
             self.merges.last_swap = self
                 .last_write(range)
                 .zip(Some(earlier | 1 << databases[0] | 1 << databases[1]));

@@ -139,6 +139,7 @@ impl Replication {
             term,
             body,
         } = Message::read(&mut bytes)?;
+        self.confirmations.quiet_since = None;
         let is_meant = self
             .copies
             .get(range)

@@ -24,6 +24,8 @@ pub(in crate::replication) struct Followed {
     /// entries it lacks, so a new session must not begin any later.
     pub(super) unacked_at: LogOffset,
     pub(in crate::replication) is_complete: bool,
+    /// It has been sent enough to count as complete soon, perhaps before this node hears of that.
+    pub(in crate::replication) may_take_over: bool,
     /// The epoch in which it acknowledged them. If that is over, the follower may have been rewound in a
     /// branch since.
     pub(in crate::replication) said: Epoch,
@@ -76,6 +78,7 @@ impl Followed {
             acked: Seq(0),
             unacked_at: LogOffset(0),
             is_complete: false,
+            may_take_over: false,
             said: Epoch(0),
             is_catching_up: false,
             began: 0,
@@ -98,6 +101,11 @@ impl Followed {
     /// Whether it has acknowledged a complete copy up to `seq` in this epoch or a later one.
     pub(in crate::replication) fn has(&self, seq: Seq, epoch: Epoch) -> bool {
         self.is_complete && self.said >= epoch && self.acked >= seq
+    }
+
+    /// Whether it may have acknowledged this write already.
+    pub(in crate::replication) fn may_have(&self, seq: Seq) -> bool {
+        self.sent.max(self.acked) >= seq
     }
 
     /// The last write that it is sure to have if its copy is complete, and a place in the log before all later ones.

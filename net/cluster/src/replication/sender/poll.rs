@@ -154,6 +154,14 @@ impl FollowerSender {
                 }
                 Pending::Follow => {
                     followed.began = self.number + 1;
+                    // Writes may have been confirmed without it since the offer.
+                    if let Some(copy) = context
+                        .copies
+                        .get(range)
+                        .filter(|copy| copy.confirmations.is_used)
+                    {
+                        batch.push_marker(range, term, copy.seq, EntryKind::LastWrite);
+                    }
                     batch.push_marker(range, term, followed.from, EntryKind::Follow);
                 }
                 Pending::Resync => {

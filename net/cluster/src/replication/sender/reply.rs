@@ -119,7 +119,7 @@ impl FollowerSender {
             if matches!(followed.stage, Stage::Refused | Stage::Waiting) {
                 return;
             }
-            followed.stage = Stage::Waiting;
+            (followed.stage, followed.may_take_over) = (Stage::Waiting, false);
             followed.pending = None;
             followed.sync = None;
             (followed.is_complete, followed.is_resumable) = (false, false);
@@ -156,6 +156,7 @@ impl FollowerSender {
             (false, false) => oldest,
         };
         followed.stage = stage;
+        followed.may_take_over |= stage == Stage::Following;
         followed.pending = Some(Pending::Follow);
         followed.is_resumable = false;
         followed.began = u64::MAX;

@@ -51,6 +51,7 @@ impl FollowerSender {
                 }
                 let head = context.copies.at(place).seq;
                 sync.end.get_or_insert(head);
+                self.followed[position].may_take_over = true;
                 self.has_reached = true;
                 break;
             };
@@ -90,6 +91,17 @@ impl FollowerSender {
         let waiting = |stage| stage == Stage::Waiting;
         let number = self.number + 1;
         let next = self.followed.iter().position(|one| interrupted(one.stage));
+        let is_urgent = |range| {
+            context
+                .copies
+                .get(range)
+                .is_some_and(|copy| copy.confirmations.is_used)
+        };
+        let next = next.or_else(|| {
+            self.followed
+                .iter()
+                .position(|one| waiting(one.stage) && is_urgent(one.range))
+        });
         let next = next.or_else(|| self.followed.iter().position(|one| waiting(one.stage)));
         let Some(position) = next else {
             self.wants_sync = false;

@@ -144,7 +144,7 @@ impl Source {
                 copy.end_sync(entry.seq);
                 true
             }
-            EntryKind::LastWrite => return,
+            EntryKind::LastWrite => return copy.handle_last_write(entry.seq),
             EntryKind::Reached if self.missing.holds(entry.range, entry.term) => return,
             EntryKind::Reached => {
                 copy.handle_reached(entry.seq);

@@ -20,9 +20,11 @@ use super::memory::ScriptMemory;
 use crate::client::state::refusal;
 use crate::cluster::map::endpoint::Endpoint;
 use crate::cluster::view::Owner;
+use crate::dispatch::confirmations::{ConfirmedRanges, add_confirmed, admit_confirmed};
 use crate::dispatch::fiber::Fiber;
 use crate::dispatch::held_shards::{HeldShards, serves};
 use crate::dispatch::leases::for_each_written;
+use crate::dispatch::prepare::Command;
 use crate::dispatch::room::{bytes_of, stores};
 use crate::host::Clocks;
 use crate::report::collect::report;
@@ -218,6 +220,9 @@ impl Caller<'_, '_, '_> {
             None => self.require_all(spec, args)?,
         }
         let (command, key) = ((spec, args), only.as_ref().map(|(_, key)| key));
+        if let Some(shares) = process.confirmed_shares() {
+            self.use_confirmed(command, &shares)?;
+        }
         let may_be_leased =
             only.is_none_or(|(shard, key)| self.shards.tokens.shard(shard).may_have_lease(&key));
         if may_be_leased && spec.is_write() && !self.revoke_leases(spec, args) {
@@ -288,6 +293,34 @@ impl Caller<'_, '_, '_> {
             }
             command => Ok(answer(&command, &*process.host, reply)?),
         }
+    }
+
+    /// Makes the script's reply wait for the replicas, if this command's would.
+    #[inline(never)]
+    fn use_confirmed(
+        &mut self,
+        command: Command<'_>,
+        shares: &fulmar_engine::Shares,
+    ) -> Result<(), CommandError> {
+        let (process, mut ranges) = (self.shards.publisher.process, ConfirmedRanges::new());
+        add_confirmed(command, Some(self.shards.database), shares, &mut ranges);
+        admit_confirmed(
+            &mut ranges,
+            command.0.is_write(),
+            self.shards.tokens,
+            (process, self.now),
+        )?;
+        for range in ranges {
+            let used = &mut self
+                .shards
+                .tokens
+                .shard(process.homes.home(range))
+                .scripted_ranges;
+            if !used.contains(&range) {
+                used.push(range);
+            }
+        }
+        Ok(())
     }
 
     /// False while other nodes have copies of keys that the script has not declared.

@@ -159,6 +159,7 @@ pub(super) fn says_not_executed(reply: &[u8]) -> bool {
         &b"-BUSY "[..],
         b"-TRYAGAIN",
         b"-CLUSTERDOWN ",
+        b"-NOREPLICAS ",
         b"-OOM ",
         b"-EXECABORT ",
     ]

@@ -15,19 +15,39 @@ struct Command {
     command: &'static str,
 }
 
-/// For each command: a histogram of its calls, and their total time in seconds.
+/// Some durations, and their sum.
+#[derive(Debug, Default)]
+pub(super) struct Histogram {
+    pub(super) durations: Durations,
+    pub(super) us: u64,
+}
+
+impl EncodeMetric for Histogram {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        encoder.encode_histogram::<NoLabelSet>(
+            self.us as f64 / 1e6,
+            self.durations.count(),
+            &buckets(&self.durations),
+            None,
+        )
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Histogram
+    }
+}
+
+/// For each command: a histogram of its calls.
 #[derive(Debug)]
-struct Histograms(Vec<(CommandId, Durations, f64)>);
+struct Histograms(Vec<(CommandId, Histogram)>);
 
 impl EncodeMetric for Histograms {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        for (id, durations, seconds) in &self.0 {
+        for (id, histogram) in &self.0 {
             let label = Command {
                 command: id.spec().name,
             };
-            let mut one = encoder.encode_family(&label)?;
-            let buckets = buckets(durations);
-            one.encode_histogram::<NoLabelSet>(*seconds, durations.count(), &buckets, None)?;
+            histogram.encode(encoder.encode_family(&label)?)?;
         }
         Ok(())
     }
@@ -38,7 +58,7 @@ impl EncodeMetric for Histograms {
 }
 
 /// Each bucket contains two steps: up to 1, 4, 16 ... microseconds.
-pub(super) fn buckets(durations: &Durations) -> Vec<(f64, u64)> {
+fn buckets(durations: &Durations) -> Vec<(f64, u64)> {
     let mut buckets: Vec<(f64, u64)> = (0..DURATIONS_COUNT - 1)
         .step_by(2)
         .map(|place| {
@@ -54,9 +74,9 @@ pub(super) fn buckets(durations: &Durations) -> Vec<(f64, u64)> {
 pub(super) fn register(process: &Process, registry: &mut Registry) {
     let called = COMMANDS.iter().map(|spec| {
         let (durations, us) = process.durations(spec.id);
-        (spec.id, durations, us as f64 / 1e6)
+        (spec.id, Histogram { durations, us })
     });
-    let called = called.filter(|(_, durations, _)| durations.count() > 0);
+    let called = called.filter(|(_, one)| one.durations.count() > 0);
     registry.register(
         "command_duration_seconds",
         "Command durations; fast commands are sampled and their counts extrapolated",

@@ -1,36 +1,13 @@
 //! The metrics of the flash tier.
 
-use std::fmt;
-
 use fulmar_engine::flash::FlashStats;
-use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use super::durations::buckets;
-use crate::flash::DiskCounts;
+use super::durations::Histogram;
 use crate::process::Process;
 use crate::report::flash::{counters, gauges};
-
-#[derive(Debug)]
-struct Reads(DiskCounts);
-
-impl EncodeMetric for Reads {
-    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        encoder.encode_histogram::<NoLabelSet>(
-            self.0.read_us as f64 / 1e6,
-            self.0.reads.count(),
-            &buckets(&self.0.reads),
-            None,
-        )
-    }
-
-    fn metric_type(&self) -> MetricType {
-        MetricType::Histogram
-    }
-}
 
 pub(super) fn register(process: &Process, registry: &mut Registry) {
     let Some((file_bytes, disk)) = process.flash_counts() else {
@@ -50,6 +27,9 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
     registry.register(
         "read_duration_seconds",
         "Times of the reads from flash, with their waits in the queue",
-        Reads(disk),
+        Histogram {
+            durations: disk.reads,
+            us: disk.read_us,
+        },
     );
 }

@@ -4,6 +4,7 @@
 //! not need any of this.
 
 mod cluster;
+mod confirmations;
 mod durations;
 mod flash;
 mod prefixes;
@@ -268,6 +269,9 @@ pub(crate) fn render(process: &Process, user: Option<&User>) -> String {
     register_buffers(process, &mut registry);
     register_commands(process, &mut registry);
     durations::register(process, &mut registry);
+    if process.cluster.is_some() {
+        confirmations::register(process, registry.sub_registry_with_prefix("cluster"));
+    }
     register_hot_keys(process, user, &mut registry);
     prefixes::register(process, user, &mut registry);
     shares::register(process, registry.sub_registry_with_prefix("share"));

@@ -278,10 +278,12 @@ impl Deletion {
         }
         let chains = &mut Vec::new();
         let reply = context.aside(target, |context| {
-            client.execute(&mut Request::of(id.spec(), &args, chains, form), context)
+            client.execute_confirmed(&mut Request::of(id.spec(), &args, chains, form), context)
         })?;
         lane.part = Some(part);
-        self.handle_reply(part, Reply::Bytes(reply.bytes));
+        if !reply.is_empty() {
+            self.handle_reply(part, Reply::Bytes(reply.bytes));
+        }
         Ok(())
     }
 

@@ -49,15 +49,29 @@ pub(super) fn begin_set(
             .databases()
             .find(database.0.into(), "A share of a DB")?;
     }
+    let level = if rule.is_confirmed {
+        FormatLevel::CONFIRMATIONS
+    } else {
+        FormatLevel::SHARES
+    };
     if context
         .dispatcher
         .nodes()
-        .is_some_and(|nodes| nodes.format_level() < FormatLevel::SHARES)
+        .is_some_and(|nodes| nodes.format_level() < level)
     {
-        return Err(
-            refusal("shares need a cluster of format level 3; finish its upgrade first").into(),
-        );
+        let reason = match rule.is_confirmed {
+            true => "CONFIRM needs a cluster of format level 4; finish its upgrade first",
+            false => "shares need a cluster of format level 3; finish its upgrade first",
+        };
+        return Err(refusal(reason).into());
     }
+    rule.check_replicas(
+        context
+            .dispatcher
+            .view()
+            .map(|view| view.topology().replicas_wanted()),
+    )
+    .map_err(|reason| refusal(&reason))?;
     process
         .check_share(&rule)
         .map_err(|reason| refusal(&reason))?;

@@ -219,6 +219,33 @@ impl Timeline {
         any_since(&self.stopped_at, self.holders(case, false), case.span.start)
     }
 
+    /// Whether all nodes have ended since that at some time had the complete copies of one of its keys.
+    pub(crate) fn have_all_copies_died(&self, case: &Case) -> bool {
+        let has_died = |node| any_since(&self.stopped_at, self.machine_of(node), case.span.start);
+        self.topologies_in(&case.span)
+            .filter(|one| one.branch().is_none())
+            .any(|topology| {
+                let mut all = case
+                    .ranges()
+                    .into_iter()
+                    .map(|range| topology.copies(range));
+                all.any(|copies| {
+                    has_died(copies.primary) && copies.replicas.iter().copied().all(has_died)
+                })
+            })
+    }
+
+    /// Whether at some time only one member could hold keys.
+    pub(crate) fn had_one_holder(&self, case: &Case) -> bool {
+        self.topologies_in(&case.span).any(|one| {
+            one.members()
+                .iter()
+                .filter(|member| !member.is_vote_only())
+                .count()
+                < 2
+        })
+    }
+
     /// Whether its keys may come from an older copy, since the newer ones have died or are still cut off.
     pub(crate) fn may_be_rolled_back(&self, case: &Case) -> bool {
         match self.setup.is_cluster {

@@ -1,0 +1,147 @@
+"""Shares with CONFIRM replicas: a reply waits until no failover can undo it."""
+
+import contextlib
+import select
+import socket
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from checks import check
+from cluster import Cluster, Node
+from cluster_data import is_error
+from cluster_network import Network
+from harness import free_port, require, wait_until
+from keeping.nodes import ONCE
+from redis_py import equal
+from resp import Connection, encode
+from returning.setup import LAYOUTS, by_role, cut_off, write
+
+RULE = "jobs PREFIX job: MIN 20% POLICY noeviction"
+CONFIRMED = f"{RULE} CONFIRM replicas"
+KEY = "job:{t}"
+SPIN = "for i = 1, 300000 do end "
+WAITING = [
+    ("SET", KEY, 1), ("GET", KEY), ("SET", KEY, 2, "NX"), ("MGET", "cache:{t}", KEY), ("BLPOP", f"{KEY}list", 0), ("GET", f"{KEY}long"),
+    ("EVAL", "return redis.call('GET', ARGV[1])", 1, "cache:{t}", KEY), ("EVAL", SPIN + "return redis.call('GET', KEYS[1])", 1, KEY),
+    ("SUNIONSTORE", f"{KEY}copy", f"{KEY}set"),
+]
+
+
+def set_rule(node, rule):
+    equal(node.call("SHARE", "SET", *rule.split()), b"OK", "SHARE SET")
+
+
+@check(timeout=100, shards=(1, 2), only="fulmar")
+def no_reply_comes_while_one_of_two_replicas_is_silent(context):
+    for layout in LAYOUTS:
+        with Cluster(context, 3, replicas=2, layout=layout, start=False) as cluster, contextlib.ExitStack() as stack:
+            for node in cluster.nodes:
+                node.flags["memcached_port"] = free_port()
+            cluster.start()
+            primary, other, silent = by_role(cluster, KEY)
+            set_rule(other, CONFIRMED)
+            write(primary, [("RPUSH", f"{KEY}list", 1, 2), ("SET", f"{KEY}long", "v" * 100_000), ("SADD", f"{KEY}set", *range(5_000))])
+            requests = [(node.port, encode(*command)) for node in (primary, other) for command in WAITING]
+            requests += [(primary.flags["memcached_port"], b"get job:{t}\r\n"), (primary.http_port, b"GET /job:%7Bt%7D HTTP/1.1\r\nHost: localhost\r\n\r\n")]
+            links = {stack.enter_context(socket.create_connection((primary.host, port), 20)): request for port, request in requests}
+            silent.pause()
+            for link, request in links.items():
+                link.sendall(request)
+            early = [links[link] for link in select.select(list(links), [], [], 0.15)[0]]
+            equal(other.call("SET", "cache:{t}", 1), b"OK", "another share's write")
+            silent.resume()
+            equal(early, [], "requests that were answered")
+            failed = [(request, reply) for link, request in links.items() if (reply := link.recv(100)).startswith((b"-", b"SERVER", b"HTTP/1.1 5"))]
+            equal(failed, [], "errors")
+            require(primary.metrics()["fulmar_cluster_confirmation_duration_seconds_count"] >= len(links), "waits were not counted")
+
+
+@check(timeout=100, **ONCE)
+def a_minority_refuses_them_and_serves_the_cache(context):
+    for layout in LAYOUTS:
+        with Cluster(context, 3, network=Network(), replicas=2, layout=layout, share=CONFIRMED) as cluster:
+            primary, other, third = by_role(cluster, KEY)
+            cluster.network.partition([primary.index], [other.index, third.index])
+            require(primary.call("SET", KEY, "first", "NX") != b"OK", "the minority grants a lock")
+            cut_off(cluster, primary)
+            equal(other.call("SET", KEY, "second", "NX"), b"OK", "the majority's lock")
+            for command in ("GET", KEY), ("DEL", KEY), ("FLUSHALL",):
+                require(is_error(primary.call(*command), "CLUSTERDOWN"), f"the minority answers {command}")
+            equal([primary.call("SET", "cache:{t}", 1), primary.call("DELMATCH", "cache:*")], [b"OK", 1], "its cache")
+            cluster.network.heal()
+            cluster.wait_ready()
+            equal(primary.call("GET", KEY), b"second", "the lock")
+
+
+@check(timeout=100, **ONCE)
+def a_majority_without_their_copies_waits_for_them(context):
+    with Cluster(context, 5, network=Network(), share=CONFIRMED) as cluster:
+        for do_return in (True, False):
+            cluster.wait_ready()
+            cluster.wait_still(cluster.nodes[0], 2)
+            primary, replica, other, *_ = by_role(cluster, KEY)
+            write(primary, [("SET", KEY, "first")])
+            cut_off(cluster, primary, replica)
+            time.sleep(1)
+            require(is_error(other.call("SET", KEY, "second", "NX"), "CLUSTERDOWN"), "the majority grants a held lock")
+            if do_return:
+                cluster.network.heal()
+                wait_until(lambda other=other: not is_error(other.call("EXISTS", KEY), "CLUSTERDOWN"), 30, "the key is served", 0.05)
+                equal(other.call("GET", KEY), b"first", "the lock")
+        for node in primary, replica:
+            node.kill()
+        set_rule(other, RULE)
+        time.sleep(1)
+        set_rule(other, CONFIRMED)
+        wait_until(lambda: other.call("SET", KEY, "second", "NX") == b"OK", 15, "the loss is accepted", 0.1)
+
+
+@check(timeout=100, **ONCE)
+def a_lost_replica_is_rebuilt_at_once_and_the_last_node_refuses_writes(context):
+    for layout in LAYOUTS:
+        with Cluster(context, 3, layout=layout, share="default CONFIRM replicas", rebuild_delay=600) as cluster:
+            primary, replica, third = by_role(cluster, KEY)
+            replica.kill()
+            cluster.wait_ready()
+            equal(primary.call("INCR", KEY), 1, "a write with the new replica")
+            third.terminate()
+            require(is_error(primary.call("INCR", KEY), "NOREPLICAS"), "a write without a replica")
+            equal(primary.call("GET", KEY), b"1", "the counter")
+
+
+@check(timeout=200, shards=(1, 2), only="fulmar")
+def pipelines_count_on_through_restarts_and_kills(context):
+    """Without an error: through drains with one replica, and through kills with two."""
+    keys = [f"job:{number}" for number in range(200)]
+
+    def count(node, is_over):
+        with node.connect(30) as link:
+            rounds = 0
+            while not is_over.wait(0.01):
+                rounds += 1
+                link.send(b"".join(encode("INCR", key) for key in keys))
+                equal({link.frame() for _ in keys}, {b":%d\r\n" % rounds}, "the counters")
+
+    for layout in LAYOUTS:
+        for stop, replicas in (Node.terminate, 1), (Node.kill, 2):
+            with Cluster(context, 3, replicas=replicas, layout=layout, share=CONFIRMED) as cluster, ThreadPoolExecutor(1) as pool:
+                (*victims, entry), is_over = by_role(cluster, KEY), threading.Event()
+                counting = pool.submit(count, entry, is_over)
+                try:
+                    for node in victims:
+                        time.sleep(0.3)
+                        stop(node)
+                        node.start()
+                        cluster.wait_ready(60)
+                finally:
+                    is_over.set()
+                counting.result()
+
+
+@check(timeout=60, **ONCE)
+def a_server_without_replicas_refuses_the_rule(context):
+    with context.serve() as server, Cluster(context, 1, replicas=0) as cluster:
+        for port, reason in (server.port, "in no cluster"), (cluster.nodes[0].port, "--replicas 0"):
+            with Connection(port) as link:
+                require(reason in str(link.call("SHARE", "SET", *CONFIRMED.split())), f"it does not say {reason!r}")

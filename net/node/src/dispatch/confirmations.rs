@@ -1,0 +1,259 @@
+//! The replies about keys of shares with `CONFIRM replicas`, which a core holds until no failover can undo them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
+
+use fulmar_cluster::replication::{CONFIRMATION_MS_MAX, Confirmation, Obstacle};
+use fulmar_cluster::{Range, Time};
+use fulmar_commands::table::{CommandId, Scope};
+use fulmar_engine::{Database, Shares};
+use fulmar_protocol::CommandError;
+use fulmar_shard::{Now, Shard};
+use smallvec::SmallVec;
+
+use super::Dispatcher;
+use super::prepare::Command;
+use crate::cluster::serving::Serving;
+use crate::forward::forwards::{Destination, Forward};
+use crate::locks::lock;
+use crate::process::Process;
+use crate::shards::token::Tokens;
+use crate::stats::commands::Durations;
+use crate::wire::form::with_sink;
+use crate::wire::replies::Replies;
+
+/// These reach other databases than the selected one.
+const ACROSS_DATABASES: [CommandId; 4] = [
+    CommandId::named("move"),
+    CommandId::named("copy"),
+    CommandId::named("swapdb"),
+    CommandId::named("flushall"),
+];
+/// These are the parts of WATCH, which show and change no value.
+const GUARDS: [CommandId; 4] = [
+    CommandId::WATCH,
+    CommandId::CLUSTER_KEYVERSION,
+    CommandId::CLUSTER_RESERVE,
+    CommandId::CLUSTER_RELEASE,
+];
+
+const MISSING_COPIES: &str = "CLUSTERDOWN The nodes with this key's confirmed writes are away. If they are gone for good, \
+                              set its share without CONFIRM, and then with it again";
+
+/// The ranges in which a request uses such keys.
+pub(crate) type ConfirmedRanges = SmallVec<[Range; 4]>;
+
+pub(crate) struct UnconfirmedReply {
+    pub(crate) destination: Destination,
+    pub(crate) reply: Replies,
+    confirmation: Arc<Confirmation>,
+    is_write: bool,
+    since: (Time, u64),
+    /// Its client's later commands don't wait for it.
+    pub(crate) is_passed: bool,
+    /// It answers this instead of a client.
+    pub(crate) inquiry: Option<Box<Forward>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Confirmations {
+    /// `None` unless one of them has that rule.
+    pub(crate) shares: Option<Arc<Shares>>,
+    version: u64,
+    /// A share has got that rule, which can't hold for earlier losses.
+    has_new_rule: bool,
+    pub(crate) replies: Vec<UnconfirmedReply>,
+}
+
+impl Confirmations {
+    /// To be called at the start of a turn.
+    #[inline]
+    pub(super) fn refresh(&mut self, process: &Process) {
+        if self.version != process.shares.version.load(Acquire) {
+            self.take_rules(process);
+        }
+    }
+
+    #[cold]
+    fn take_rules(&mut self, process: &Process) {
+        self.version = process.shares.version.load(Acquire);
+        let before = std::mem::replace(&mut self.shares, process.confirmed_shares());
+        let count =
+            |all: &Option<Arc<Shares>>| all.as_ref().map_or(0, |all| all.confirmed().count());
+        self.has_new_rule |= count(&self.shares) > count(&before);
+    }
+}
+
+/// Adds the ranges in which a command names such keys, in this database or in any.
+pub(crate) fn add_confirmed(
+    (spec, args): Command<'_>,
+    database: Option<Database>,
+    shares: &Shares,
+    ranges: &mut ConfirmedRanges,
+) {
+    let database = database.filter(|_| !ACROSS_DATABASES.contains(&spec.id));
+    if spec.id == CommandId::CLUSTER_DELSTEP {
+        let prefix = args[6]
+            .split(|byte| b"*?[\\".contains(byte))
+            .next()
+            .unwrap_or_default();
+        if args[5].eq_ignore_ascii_case(b"DELETE") && shares.may_confirm_prefix(database, prefix) {
+            ranges.push(Range::of(args[2]));
+        }
+    } else if spec.scope == Scope::AllShards {
+        if spec.is_write() && shares.may_confirm_prefix(database, b"") {
+            *ranges = Range::all().collect();
+        }
+    } else if !GUARDS.contains(&spec.id) {
+        for range in spec
+            .keys_in(args)
+            .filter(|key| shares.confirms(database, key))
+            .map(Range::of)
+        {
+            if !ranges.contains(&range) {
+                ranges.push(range);
+            }
+        }
+    }
+}
+
+/// Refuses a command whose reply could not be confirmed. Of all ranges, as in a flush, only this node's are kept.
+pub(crate) fn admit_confirmed(
+    ranges: &mut ConfirmedRanges,
+    is_write: bool,
+    tokens: &mut Tokens<'_>,
+    (process, now): (&Process, Now),
+) -> Result<(), CommandError> {
+    if ranges.len() == Range::all().count() {
+        ranges.retain(|&mut range| {
+            let home = process.homes.home(range);
+            tokens.holds(home)
+                && tokens
+                    .shard(home)
+                    .replication()
+                    .is_some_and(|one| one.is_primary(range))
+        });
+    }
+    // A script that will be refused may not have taken the shards of its keys.
+    ranges.retain(|&mut range| tokens.holds(process.homes.home(range)));
+    let admitted = ranges.iter().try_for_each(|&range| {
+        match tokens.shard(process.homes.home(range)).replication_mut() {
+            Some(replication) if !lacks_quorum(process) => {
+                replication.admit_confirmed(range, is_write, now.cluster_time())
+            }
+            _ => Err(Obstacle::NoQuorum),
+        }
+    });
+    admitted.map_err(|obstacle| match obstacle {
+        Obstacle::NotPrimary => {
+            CommandError::Other("a key of a share with CONFIRM can only be read at its primary")
+        }
+        Obstacle::NoQuorum => CommandError::ClusterDown,
+        Obstacle::MissingCopies => CommandError::script(MISSING_COPIES),
+        Obstacle::NoReplica => {
+            CommandError::script("NOREPLICAS Not enough good replicas to write.")
+        }
+    })
+}
+
+fn lacks_quorum(process: &Process) -> bool {
+    process
+        .cluster
+        .as_ref()
+        .is_none_or(|shared| matches!(shared.serving(), Serving::Reads | Serving::Outside))
+}
+
+impl Dispatcher<'_> {
+    /// What the reply of the command that has just used these shards must wait for. Its scripts may have added to `ranges`.
+    pub(crate) fn begin_confirmation(
+        &mut self,
+        mut ranges: ConfirmedRanges,
+        tokens: &mut Tokens<'_>,
+    ) -> Option<Arc<Confirmation>> {
+        tokens.for_each(|shard| ranges.extend(shard.scripted_ranges.drain(..)));
+        let confirmation = (!ranges.is_empty()).then(|| Confirmation::new(self.own))?;
+        ranges.sort_unstable();
+        ranges.dedup();
+        let now = self.now().cluster_time();
+        for range in ranges {
+            let home = self.process.homes.home(range);
+            tokens
+                .shard(home)
+                .replication_mut()?
+                .confirm(range, &confirmation, now);
+            self.note_written(home);
+        }
+        self.has_unsent_writes = true;
+        self.process.outgoing_cuts.hurry(now);
+        Some(confirmation)
+    }
+
+    pub(crate) fn hold_until_confirmed(
+        &mut self,
+        (destination, reply): (Destination, Replies),
+        (confirmation, is_write): (Arc<Confirmation>, bool),
+        is_passed: bool,
+    ) {
+        let now = self.now().cluster_time();
+        // One reading of the clock serves a pipeline.
+        let last = self.confirmations.replies.last().filter(|last| {
+            last.since.0 == now && last.destination.connection == destination.connection
+        });
+        let since = last.map_or_else(|| (now, self.host().clock_us()), |last| last.since);
+        self.confirmations.replies.push(UnconfirmedReply {
+            destination,
+            reply,
+            confirmation,
+            is_write,
+            since,
+            is_passed,
+            inquiry: None,
+        });
+    }
+
+    /// Passes what the core's own shard has heard from its replicas to the cores that hold the replies.
+    #[inline]
+    pub(super) fn settle_confirmations(&mut self, shard: &mut Shard) {
+        if self.confirmations.version > 0
+            && let Some(replication) = shard.replication_mut()
+        {
+            if std::mem::take(&mut self.confirmations.has_new_rule) {
+                replication.forget_missed_holders();
+            }
+            replication.settle_confirmations(|core| self.note_written(core));
+        }
+    }
+
+    /// The replies whose wait is over. Those that were not confirmed have become errors.
+    pub(crate) fn take_settled_replies(&mut self) -> Vec<UnconfirmedReply> {
+        let (now, is_hopeless) = (self.now().cluster_time(), lacks_quorum(self.process));
+        let mut settled = Vec::from_iter(self.confirmations.replies.extract_if(.., |one| {
+            one.confirmation.outcome().is_some()
+                || is_hopeless
+                || now.ms_since(one.since.0) >= CONFIRMATION_MS_MAX
+        }));
+        if settled.is_empty() {
+            return settled;
+        }
+        let (now_us, mut counts) = (self.host().clock_us(), lock(&self.handle.confirmations));
+        for one in &mut settled {
+            let us = now_us.saturating_sub(one.since.1);
+            counts.durations.0[Durations::place(us)] += 1;
+            counts.us += us;
+            if one.confirmation.outcome() != Some(true) {
+                counts.failed_count += 1;
+                self.cleanups
+                    .release(std::mem::take(&mut one.reply).take_leases());
+                let error = if one.is_write {
+                    CommandError::OutcomeUnknown
+                } else {
+                    CommandError::TryAgain
+                };
+                with_sink(one.destination.form, &mut one.reply, |sink| {
+                    sink.error(&error)
+                });
+            }
+        }
+        settled
+    }
+}
