@@ -47,6 +47,9 @@ pub(crate) struct Rule {
     /// Which of its keys are evicted, such as noeviction [default: as the node's]
     #[arg(long)]
     policy: Option<OsString>,
+    /// With 'replicas', replies about its keys wait until no failover can undo them
+    #[arg(long, value_name = "WHO")]
+    confirm: Option<OsString>,
     #[command(flatten)]
     target: Target,
 }
@@ -86,6 +89,7 @@ impl Rule {
             ("MIN", self.min.as_slice()),
             ("MAX", self.max.as_slice()),
             ("POLICY", self.policy.as_slice()),
+            ("CONFIRM", self.confirm.as_slice()),
         ] {
             values
                 .iter()

@@ -242,6 +242,10 @@ mod tests {
             ("port 0", "\nno_tcp = true "),
             ("port many", "port: CHECK"),
             ("requirepass \"open", "requirepass: CHECK"),
+            (
+                "min-replicas-to-write 1",
+                "shares = [\"default CONFIRM replicas\"]",
+            ),
             ("SENTINEL monitor jobs 10.0.0.1 6379 2", "sentinel_names"),
         ] {
             assert!(translate(lines).contains(expected), "{}", translate(lines));

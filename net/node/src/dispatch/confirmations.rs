@@ -250,7 +250,7 @@ impl Dispatcher<'_> {
                     CommandError::TryAgain
                 };
                 with_sink(one.destination.form, &mut one.reply, |sink| {
-                    sink.error(&error)
+                    sink.error(&error);
                 });
             }
         }
