@@ -2,6 +2,7 @@
 //
 //     node jobs.cjs FOLDER work PORT
 //     node jobs.cjs FOLDER add PORT FIRST COUNT
+//     node jobs.cjs FOLDER keep-adding PORT FIRST
 'use strict';
 
 const assert = require('assert/strict');
@@ -9,7 +10,7 @@ const { createRequire } = require('module');
 
 const [folder, action, port, first, count] = process.argv.slice(2);
 const { FlowProducer, Queue, QueueEvents, Worker } = createRequire(`${folder}/`)('bullmq');
-const [NAME, options] = [process.env.QUEUE ?? '{jobs}', { connection: { host: '127.0.0.1', port: Number(port) } }];
+const [NAME, options] = [process.env.QUEUE ?? '{jobs}', { connection: { host: process.env.SERVER ?? '127.0.0.1', port: Number(port) } }];
 
 async function work(job) {
     if (job.name === 'flaky' && job.attemptsMade === 0) throw new Error('once');
@@ -33,5 +34,14 @@ async function add() {
     await Promise.all(all.map(one => one.close()));
 }
 
-if (action === 'work') new Worker(NAME, work, { ...options, concurrency: 4 }).on('error', console.error);
+async function keepAdding() {
+    const queue = new Queue(NAME, options).on('error', () => {});
+    for (let data = Number(first); ; data++) {
+        await queue.add('plain', data, { removeOnComplete: true }).then(() => console.log(`added ${data}`), () => {});
+        await new Promise(resolve => setTimeout(resolve, 100));
+    }
+}
+
+if (action === 'keep-adding') keepAdding();
+else if (action === 'work') new Worker(NAME, work, { ...options, concurrency: 4 }).on('error', console.error);
 else add();

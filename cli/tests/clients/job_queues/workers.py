@@ -56,9 +56,13 @@ class Library:
         require(done.total() - len(done) <= spoiled_max, f"{self.name} has repeated {done.most_common(3)}")
 
 
-def libraries(names, ports):
+def require_libraries():
     if not shutil.which("sidekiq") or not all(map(importlib.util.find_spec, ("celery", "rq"))):
         raise Skip("ruby-sidekiq, celery or rq is not installed")
+
+
+def libraries(names, ports):
+    require_libraries()
     return [Library(name, ports) for name in names]
 
 

@@ -398,5 +398,5 @@ def a_moved_range_stays_in_a_snapshot_until_its_new_holder_has_saved_it(context)
                 bring_back(cluster, old, new)
                 equal(old.call("DBSIZE"), 300, "keys after the power cut")
             else:
-                wait_until(lambda: items(old) + items(new) == 300, 20, "the moved keys are freed", 0.2)
+                wait_until(lambda nodes=(old, new): sum(map(items, nodes)) == 300, 20, "the moved keys are freed", 0.2)
                 require(not kept_file(old), "a file was kept")
