@@ -34,8 +34,8 @@ pub struct Share {
     pub flash_parts: [u64; 2],
     /// `None`: that of the cache. Never `Auto`.
     pub eviction: Option<Eviction>,
-    /// Replies about its keys wait for the replicas.
-    pub is_confirmed: bool,
+    /// Replies about its keys wait for the replicas, from this epoch of its cluster on.
+    pub confirmed_since: Option<u64>,
 }
 
 impl Share {
@@ -55,7 +55,7 @@ impl Share {
             reserve_bytes: 0,
             flash_parts: [0, Self::WHOLE],
             eviction: None,
-            is_confirmed: false,
+            confirmed_since: None,
         }
     }
 
@@ -153,27 +153,28 @@ impl Shares {
             .then_some(share)
     }
 
-    /// Those whose replies wait for the replicas.
-    pub fn confirmed(&self) -> impl Iterator<Item = &Share> {
-        self.all.iter().filter(|share| share.is_confirmed)
-    }
-
-    /// Whether a key is in one of these: in this database, or without one in any.
+    /// [`Share::confirmed_since`] of a key: in this database, or without one the earliest in any.
     #[inline]
-    pub fn confirms(&self, database: Option<Database>, key: &[u8]) -> bool {
-        let confirms = |database| self[self.of_key(database, key)].is_confirmed;
+    pub fn confirmed_since(&self, database: Option<Database>, key: &[u8]) -> Option<u64> {
+        let since = |database| self[self.of_key(database, key)].confirmed_since;
         database.map_or_else(
-            || (0..DATABASES_COUNT_MAX).map(Database).any(confirms),
-            confirms,
+            || {
+                (0..DATABASES_COUNT_MAX)
+                    .map(Database)
+                    .filter_map(since)
+                    .min()
+            },
+            since,
         )
     }
 
-    /// The same for some key with this prefix.
-    pub fn may_confirm_prefix(&self, database: Option<Database>, prefix: &[u8]) -> bool {
+    /// The earliest of all keys with this prefix.
+    pub fn prefix_confirmed_since(&self, database: Option<Database>, prefix: &[u8]) -> Option<u64> {
         let all = self.by_prefix.iter().map(|(other, _)| &other.bytes[..]);
         all.filter(|other| other.starts_with(prefix))
             .chain([prefix])
-            .any(|key| self.confirms(database, key))
+            .filter_map(|key| self.confirmed_since(database, key))
+            .min()
     }
 
     /// The share with this name.

@@ -13,6 +13,7 @@ from cluster_data import is_error
 from cluster_network import Network
 from harness import free_port, require, wait_until
 from keeping.nodes import ONCE
+from limit.long_values import SPIN as BUSY
 from redis_py import equal
 from resp import Connection, encode
 from returning.setup import LAYOUTS, by_role, cut_off, write
@@ -83,7 +84,15 @@ def a_majority_without_their_copies_waits_for_them(context):
             primary, replica, other, *_ = by_role(cluster, KEY)
             write(primary, [("SET", KEY, "first")])
             cut_off(cluster, primary, replica)
-            time.sleep(1)
+            if do_return:
+                # Neither restarts nor other changes of the rules make it forget them.
+                for node in set(cluster.nodes) - {primary, replica}:
+                    cluster.wait_ready(nodes=[one for one in cluster.nodes if one not in (primary, replica)])
+                    node.kill()
+                    node.start()
+                    wait_until(node.is_ready, 30, "it is back", 0.1)
+                set_rule(other, CONFIRMED)
+                set_rule(other, "more PREFIX more: CONFIRM replicas")
             require(is_error(other.call("SET", KEY, "second", "NX"), "CLUSTERDOWN"), "the majority grants a held lock")
             if do_return:
                 cluster.network.heal()
@@ -92,7 +101,6 @@ def a_majority_without_their_copies_waits_for_them(context):
         for node in primary, replica:
             node.kill()
         set_rule(other, RULE)
-        time.sleep(1)
         set_rule(other, CONFIRMED)
         wait_until(lambda: other.call("SET", KEY, "second", "NX") == b"OK", 15, "the loss is accepted", 0.1)
 
@@ -145,3 +153,25 @@ def a_server_without_replicas_refuses_the_rule(context):
         for port, reason in (server.port, "in no cluster"), (cluster.nodes[0].port, "--replicas 0"):
             with Connection(port) as link:
                 require(reason in str(link.call("SHARE", "SET", *CONFIRMED.split())), f"it does not say {reason!r}")
+
+
+@check(timeout=60, **ONCE)
+def held_replies_evict_nothing(context):
+    with Cluster(context, 2, share=CONFIRMED, max_memory="64MiB") as cluster, contextlib.ExitStack() as stack:
+        primary, _ = by_role(cluster, KEY)
+        write(primary, [("SET", KEY, "v" * 15_000), *(("SET", number, "v" * 1_000) for number in range(10_000))])
+        links = [stack.enter_context(primary.connect(30)) for _ in range(60)]
+        for link in links:
+            link.send(encode("GET", KEY) * 100)
+        equal({len(link.reply()) for _ in range(100) for link in links}, {15_000}, "the lengths")
+        equal(primary.call("DBSIZE"), 10_001, "keys")
+
+
+@check(timeout=60, **ONCE)
+def a_write_outwaits_a_long_script_and_a_replica_passes_reads_on(context):
+    with Cluster(context, 2, share=CONFIRMED, layout="whole") as cluster:
+        primary, replica = by_role(cluster, KEY)
+        with primary.connect(30) as link, Connection(replica.replica_port) as reader:
+            link.send(encode("XADD", KEY, "1-1", "a", "b") + encode("EVAL", BUSY, 0, 4))
+            equal([link.reply(), link.reply()], [b"1-1", None], "the replies")
+            equal(len(reader.ok("XREAD", "BLOCK", 100, "STREAMS", KEY, 0)), 1, "streams")

@@ -10,14 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use super::copy::RangeCopy;
 use super::sender::FollowerSender;
 use super::{Replication, Write};
-use crate::{Bug, Copies, NodeId, Range, RangeSet, ShardIndex, Term, Time, Topology};
+use crate::topology::{COPIES_MAX, CopyList};
+use crate::{Bug, Epoch, NodeId, Range, RangeSet, ShardIndex, Time, Topology};
 
-/// No reply waits longer. A range that has had one waiting for so long takes no more, which bounds its queue.
-pub const CONFIRMATION_MS_MAX: u64 = 2_500;
 /// A node that has returned has nothing more to merge after a silence of this length.
 const MERGED_MS: u64 = 3_000;
-/// The most missed holders that a range remembers.
-const MISSED_MAX: usize = 16;
 
 /// What one reply waits for, in any number of ranges.
 #[derive(Debug)]
@@ -36,6 +33,11 @@ impl Confirmation {
             open_count: AtomicU32::new(0),
             has_failed: AtomicBool::new(false),
         })
+    }
+
+    /// Its reply waits no longer. Its ranges take no more commands until they have caught up, which bounds their queues.
+    pub fn give_up(&self) {
+        self.has_failed.store(true, Release);
     }
 
     /// Whether the reply may be sent; `None` until that is known.
@@ -65,8 +67,8 @@ pub(super) struct Confirmations {
     ranges: RangeSet,
     /// An acknowledgement or a topology has come since they were looked at.
     pub(super) has_news: bool,
-    /// Some missed node is a member again.
-    has_returned: bool,
+    /// The missed nodes that are members again.
+    returned: Vec<NodeId>,
     /// Since when none of these has been merging.
     pub(super) quiet_since: Option<Time>,
 }
@@ -74,17 +76,15 @@ pub(super) struct Confirmations {
 /// A range's part.
 #[derive(Debug, Default)]
 pub(super) struct RangeConfirmations {
-    waiting: VecDeque<(Write, Time, Arc<Confirmation>)>,
+    waiting: VecDeque<(Write, Arc<Confirmation>)>,
     /// It has had such commands, so its copies are filled first.
     pub(super) is_used: bool,
-    /// Its copies by the last decided topology.
-    decided: Option<Copies>,
-    /// The holders without which it has gone on, their last term, and whether they are members again.
-    missed: Vec<(NodeId, Term, bool)>,
+    /// The nodes with its complete copies, by the last decided topology.
+    pub(super) holders: CopyList,
 }
 
 impl Replication {
-    /// Whether a command on a range at home on this core may be executed if its reply needs confirmation.
+    /// Whether a command on a range at home on this core may be executed if its reply needs confirmation. Losses up to the epoch `since` are accepted.
     ///
     /// # Errors
     /// Why not.
@@ -92,7 +92,7 @@ impl Replication {
         &mut self,
         range: Range,
         is_write: bool,
-        now: Time,
+        since: Epoch,
     ) -> Result<(), Obstacle> {
         let place = self.copies.place(range).ok_or(Obstacle::NotPrimary)?;
         let copy = self
@@ -101,22 +101,19 @@ impl Replication {
             .filter(|copy| copy.is_primary())
             .ok_or(Obstacle::NotPrimary)?;
         copy.confirmations.is_used = true;
-        let RangeConfirmations {
-            waiting, missed, ..
-        } = &copy.confirmations;
         let has_replica = !copy.replicas.is_empty()
             || self
                 .senders
                 .iter()
                 .any(|sender| sender.of_place(place).is_some_and(|one| one.is_complete));
-        let is_stalled = waiting
+        let is_stalled = copy
+            .confirmations
+            .waiting
             .front()
-            .is_some_and(|&(_, since, _)| now.ms_since(since) >= CONFIRMATION_MS_MAX);
+            .is_some_and(|(_, oldest)| oldest.has_failed.load(Acquire));
         if copy.is_in_branch() {
             Err(Obstacle::NoQuorum)
-        } else if missed
-            .iter()
-            .any(|&(_, term, _)| copy.gaps.ends_after(term))
+        } else if copy.gaps.missed_after(since).next().is_some()
             && !Bug::IgnoresMissingCopies.is_on()
         {
             Err(Obstacle::MissingCopies)
@@ -130,7 +127,7 @@ impl Replication {
     /// Lets `confirmation` wait for the writes that a range has had so far.
     pub fn confirm(&mut self, range: Range, confirmation: &Arc<Confirmation>, now: Time) {
         let Some((place, mut write)) = self.copies.place(range).zip(self.last_write(range)) else {
-            return confirmation.has_failed.store(true, Release);
+            return confirmation.give_up();
         };
         let was_sent = |sender: &FollowerSender| {
             sender
@@ -145,7 +142,7 @@ impl Replication {
         let copy = self.copies.get_mut(range).expect("it is at home here");
         copy.confirmations
             .waiting
-            .push_back((write, now, Arc::clone(confirmation)));
+            .push_back((write, Arc::clone(confirmation)));
         self.confirmations.ranges.insert(range);
         self.confirmations.has_news |= copy.replicas.is_empty();
     }
@@ -169,7 +166,7 @@ impl Replication {
     fn settle_range(&mut self, range: Range, wake: &mut dyn FnMut(ShardIndex)) {
         let place = self.copies.place(range).expect("it is at home here");
         let copy = self.copies.get_mut(range).expect("it is at home here");
-        while let Some((write, _, confirmation)) = copy.confirmations.waiting.front() {
+        while let Some((write, confirmation)) = copy.confirmations.waiting.front() {
             let lacks_it = |sender: &FollowerSender| {
                 sender.of_place(place).is_some_and(|one| {
                     (one.may_take_over || copy.replicas.contains(&sender.core().node))
@@ -195,54 +192,55 @@ impl Replication {
 
     // --- missing copies ---
 
-    /// Notes the holders without which `next` goes on. Each node does, since any may lead these ranges later.
-    pub(super) fn note_missed_holders(&mut self, next: &Topology) {
-        self.confirmations.has_news = true;
-        for copy in self.copies.iter_mut().filter(|_| next.branch().is_none()) {
-            let (heir, missed) = (next.copies(copy.range), &mut copy.confirmations.missed);
-            if let Some(old) = copy.confirmations.decided.replace(heir.clone())
-                && heir.term != old.term
-                && !old.replicas.contains(&heir.primary)
+    /// To be called when the copies have their roles in a new topology.
+    pub(super) fn note_holders(&mut self, topology: &Topology) {
+        let own = &mut self.confirmations;
+        own.has_news = true;
+        own.returned
+            .retain(|&node| topology.branch().is_none() && topology.member(node).is_some());
+        for copy in self
+            .copies
+            .iter_mut()
+            .filter(|_| topology.branch().is_none())
+        {
+            let copies = topology.copies(copy.range);
+            copy.confirmations.holders = [copies.primary]
+                .iter()
+                .chain(&copies.replicas)
+                .copied()
+                .take(COPIES_MAX)
+                .collect();
+            for &node in copy
+                .gaps
+                .missed_after(Epoch(0))
+                .filter(|_| copy.is_primary())
             {
-                for &node in old.replicas.iter().chain([&old.primary]) {
-                    if next.member(node).is_none()
-                        && missed.iter().all(|one| one.0 != node)
-                        && missed.len() < MISSED_MAX
-                    {
-                        missed.push((node, old.term, false));
-                    }
-                }
-            }
-            for (node, _, is_back) in missed {
-                let was_back = std::mem::replace(is_back, next.member(*node).is_some());
-                if *is_back && !was_back {
-                    (
-                        self.confirmations.has_returned,
-                        self.confirmations.quiet_since,
-                    ) = (true, None);
+                if topology.member(node).is_some() && !own.returned.contains(&node) {
+                    own.returned.push(node);
+                    own.quiet_since = None;
                 }
             }
         }
     }
 
-    /// Stops waiting for those that have returned, once they have merged what they had.
+    /// Stops waiting for the missed holders that have returned, once they have merged what they had.
     #[inline]
     pub(super) fn advance_missed_holders(&mut self, now: Time) {
-        if self.confirmations.has_returned
-            && now.ms_since(*self.confirmations.quiet_since.get_or_insert(now)) >= MERGED_MS
+        let own = &mut self.confirmations;
+        if !own.returned.is_empty()
+            && now.ms_since(*own.quiet_since.get_or_insert(now)) >= MERGED_MS
         {
-            self.confirmations.has_returned = false;
-            for copy in self.copies.iter_mut() {
-                copy.confirmations.missed.retain(|&(.., is_back)| !is_back);
+            let returned = std::mem::take(&mut own.returned);
+            for range in self.primary_ranges.clone().iter() {
+                if self
+                    .copies
+                    .get_mut(range)
+                    .is_some_and(|copy| copy.gaps.end_missed(&returned))
+                {
+                    self.announce_gaps(range);
+                }
             }
         }
-    }
-
-    /// Stops waiting for all of them.
-    pub fn forget_missed_holders(&mut self) {
-        self.copies
-            .iter_mut()
-            .for_each(|copy| copy.confirmations.missed = Vec::new());
     }
 }
 

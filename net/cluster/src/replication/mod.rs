@@ -48,7 +48,7 @@ pub use codec::{
     ControlEncoder, EntryEncoder, HEADER_BYTES, ReplicationError, decode_control, decode_entry,
     pass_entry,
 };
-pub use confirmations::{CONFIRMATION_MS_MAX, Confirmation, Obstacle};
+pub use confirmations::{Confirmation, Obstacle};
 pub use copy::Role;
 pub use cut::{Cut, Flow};
 pub use digest::{Digest, DigestWalk, NoDigest};

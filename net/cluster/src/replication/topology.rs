@@ -75,7 +75,6 @@ impl Replication {
                 .iter_mut()
                 .for_each(|copy| copy.gaps.truncate(Term::default()));
         }
-        self.note_missed_holders(topology);
         let mut promoted = RangeSet::EMPTY;
         self.primary_ranges = RangeSet::EMPTY;
         for place in 0..self.copies.count() {
@@ -84,6 +83,7 @@ impl Replication {
                 promoted.insert(range);
             }
         }
+        self.note_holders(topology);
         self.plan_merges();
         self.count_tracking();
         self.limit_tracking();
@@ -163,7 +163,7 @@ impl Replication {
             copy.note_decided(copies.primary);
         }
         let is_kept = match role {
-            Role::Primary => return self.lead(range, had_last_term, store),
+            Role::Primary => return self.lead(range, (topology, had_last_term), store),
             Role::Replica => copy.follow(Assignment::Replica { source }, is_same_term),
             Role::Learner => copy.follow(Assignment::Learner { source }, is_same_term),
             Role::None => {
@@ -193,7 +193,12 @@ impl Replication {
     }
 
     /// Makes or keeps a copy the primary. True if that begins a primary term.
-    fn lead(&mut self, range: Range, had_last_term: bool, store: &mut dyn Store) -> bool {
+    fn lead(
+        &mut self,
+        range: Range,
+        (topology, had_last_term): (&Topology, bool),
+        store: &mut dyn Store,
+    ) -> bool {
         self.primary_ranges.insert(range);
         let (own, can_merge) = (self.own, self.can_merge());
         let copy = self.copies.get_mut(range).expect("it is at home here");
@@ -228,10 +233,17 @@ impl Replication {
             let gap_start = copy
                 .gap_start()
                 .filter(|_| can_merge && !has_all && !copy.is_primary() && term > FIRST_TERM);
+            let has_confirmed = is_complete
+                && (!copy.is_stale()
+                    || is_final && copy.confirmations.holders.contains(&own.core.node));
             self.primary_terms_count += 1;
             copy.become_primary(primary_term(self.primary_terms_count), self.log.head());
             if let Some((fork, point)) = copy.history.last().zip(gap_start) {
                 copy.gaps.open(point, is_complete, fork.first_term());
+                let holders = copy.confirmations.holders.iter().copied();
+                let missed =
+                    holders.filter(|&node| !has_confirmed && topology.member(node).is_none());
+                copy.gaps.set_missed(fork.first_term(), missed.collect());
             }
         }
         if copy.branch.is_some() && copy.unsaved.is_none() {

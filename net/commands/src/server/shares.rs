@@ -17,7 +17,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .ruled_like("config|get")
         .docs("7.4.0", "O(shares)", "Describe all shares, with their figures on this node"),
     job(("share|set", -3), Group::Server, OPERATOR)
-        .syntax("name [PREFIX prefix]... [DB index]... [MIN size] [MAX size] [POLICY policy] [CONFIRM REPLICAS]")
+        .syntax("name [PREFIX prefix]... [DB index]... [MIN size] [MAX size] [POLICY policy] [CONFIRM REPLICAS [SINCE epoch]]")
         .ruled_like("config|set")
         .docs("7.4.0", "O(keys), in the background", "Add or replace a share's rule on all nodes"),
 ];

@@ -25,6 +25,8 @@ pub struct ShareRule {
     pub(crate) max: Option<Size>,
     pub(crate) policy: Option<Eviction>,
     pub(crate) is_confirmed: bool,
+    /// The epoch in which a command has turned that on. It does not hold for earlier losses.
+    pub(crate) since: Option<u64>,
 }
 
 /// On each node.
@@ -106,6 +108,10 @@ impl ShareRule {
                 return Err(expected("the word replicas"));
             }
             "CONFIRM" => std::mem::replace(&mut self.is_confirmed, true),
+            "SINCE" if self.is_confirmed => self
+                .since
+                .replace(shown(value).parse().map_err(|_| expected("an epoch"))?)
+                .is_some(),
             "POLICY" => {
                 let own = Eviction::ALL
                     .into_iter()
@@ -183,7 +189,10 @@ impl fmt::Display for ShareRule {
             " CONFIRM replicas"
         } else {
             ""
-        })
+        })?;
+        self.since
+            .iter()
+            .try_for_each(|epoch| write!(f, " SINCE {epoch}"))
     }
 }
 

@@ -604,9 +604,10 @@ impl Connection {
 
     /// The last time that the client sent or read something, if the idle timeout applies to it.
     pub(crate) fn last_active(&self) -> Option<Time> {
-        self.session
-            .last_active()
-            .filter(|_| self.output.pending_count() == 0 && !self.session.is_gathering())
+        self.session.last_active().filter(|_| {
+            self.output.pending_count() + self.output.passed_count() == 0
+                && !self.session.is_gathering()
+        })
     }
 
     /// Whether the client has not authenticated itself for this long.

@@ -119,6 +119,12 @@ impl<'n> Dispatcher<'n> {
         }
     }
 
+    /// Whether commands of this core are on their way to a shard, or have come back from it.
+    pub(crate) fn has_batches_for(&self, shard: ShardIndex) -> bool {
+        let outbox = &self.outboxes.by_core[shard.index()];
+        outbox.batch.is_some() || outbox.credits < BATCHES_IN_FLIGHT_MAX || outbox.is_closed
+    }
+
     /// Whether the batches have so many commands that they should be executed before the end of the turn.
     #[inline]
     pub(crate) fn has_many_batched(&self) -> bool {

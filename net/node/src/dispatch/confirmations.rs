@@ -3,24 +3,30 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 
-use fulmar_cluster::replication::{CONFIRMATION_MS_MAX, Confirmation, Obstacle};
-use fulmar_cluster::{Range, Time};
+use fulmar_cluster::replication::{Confirmation, Obstacle};
+use fulmar_cluster::{Epoch, Range, Time};
 use fulmar_commands::table::{CommandId, Scope};
 use fulmar_engine::{Database, Shares};
 use fulmar_protocol::CommandError;
-use fulmar_shard::{Now, Shard};
+use fulmar_shard::Shard;
 use smallvec::SmallVec;
 
 use super::Dispatcher;
 use super::prepare::Command;
 use crate::cluster::serving::Serving;
 use crate::forward::forwards::{Destination, Forward};
+use crate::forward::remote_nodes::RemoteNodes;
 use crate::locks::lock;
 use crate::process::Process;
 use crate::shards::token::Tokens;
 use crate::stats::commands::Durations;
 use crate::wire::form::with_sink;
 use crate::wire::replies::Replies;
+
+/// No reply waits longer, unless a node is busy.
+const CONFIRMATION_MS_MAX: u64 = 2_500;
+/// While a core's replies take more, each connection has only one of them.
+const HELD_BYTES_MAX: usize = 1 << 20;
 
 /// These reach other databases than the selected one.
 const ACROSS_DATABASES: [CommandId; 4] = [
@@ -40,8 +46,8 @@ const GUARDS: [CommandId; 4] = [
 const MISSING_COPIES: &str = "CLUSTERDOWN The nodes with this key's confirmed writes are away. If they are gone for good, \
                               set its share without CONFIRM, and then with it again";
 
-/// The ranges in which a request uses such keys.
-pub(crate) type ConfirmedRanges = SmallVec<[Range; 4]>;
+/// The ranges in which a request uses such keys, and since which epoch their shares have that rule.
+pub(crate) type ConfirmedRanges = SmallVec<[(Range, u64); 1]>;
 
 pub(crate) struct UnconfirmedReply {
     pub(crate) destination: Destination,
@@ -51,6 +57,8 @@ pub(crate) struct UnconfirmedReply {
     since: (Time, u64),
     /// Its client's later commands don't wait for it.
     pub(crate) is_passed: bool,
+    /// It is an error, but an earlier attempt may have had its effect.
+    pub(crate) is_doubtful: bool,
     /// It answers this instead of a client.
     pub(crate) inquiry: Option<Box<Forward>>,
 }
@@ -60,9 +68,8 @@ pub(crate) struct Confirmations {
     /// `None` unless one of them has that rule.
     pub(crate) shares: Option<Arc<Shares>>,
     version: u64,
-    /// A share has got that rule, which can't hold for earlier losses.
-    has_new_rule: bool,
     pub(crate) replies: Vec<UnconfirmedReply>,
+    held_bytes: usize,
 }
 
 impl Confirmations {
@@ -77,10 +84,25 @@ impl Confirmations {
     #[cold]
     fn take_rules(&mut self, process: &Process) {
         self.version = process.shares.version.load(Acquire);
-        let before = std::mem::replace(&mut self.shares, process.confirmed_shares());
-        let count =
-            |all: &Option<Arc<Shares>>| all.as_ref().map_or(0, |all| all.confirmed().count());
-        self.has_new_rule |= count(&self.shares) > count(&before);
+        self.shares = process.confirmed_shares();
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.held_bytes > HELD_BYTES_MAX
+    }
+
+    /// The memory of the replies.
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.replies
+            .iter()
+            .map(|held| size_of_val(held) + held.reply.bytes.capacity())
+            .sum()
+    }
+}
+
+impl UnconfirmedReply {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.reply.len()
     }
 }
 
@@ -97,22 +119,24 @@ pub(crate) fn add_confirmed(
             .split(|byte| b"*?[\\".contains(byte))
             .next()
             .unwrap_or_default();
-        if args[5].eq_ignore_ascii_case(b"DELETE") && shares.may_confirm_prefix(database, prefix) {
-            ranges.push(Range::of(args[2]));
-        }
+        let since = shares
+            .prefix_confirmed_since(database, prefix)
+            .filter(|_| args[5].eq_ignore_ascii_case(b"DELETE"));
+        ranges.extend(since.map(|since| (Range::of(args[2]), since)));
     } else if spec.scope == Scope::AllShards {
-        if spec.is_write() && shares.may_confirm_prefix(database, b"") {
-            *ranges = Range::all().collect();
+        if let Some(since) = shares
+            .prefix_confirmed_since(database, b"")
+            .filter(|_| spec.is_write())
+        {
+            let since = ranges.iter().fold(since, |least, one| least.min(one.1));
+            *ranges = Range::all().map(|range| (range, since)).collect();
         }
     } else if !GUARDS.contains(&spec.id) {
-        for range in spec
-            .keys_in(args)
-            .filter(|key| shares.confirms(database, key))
-            .map(Range::of)
-        {
-            if !ranges.contains(&range) {
-                ranges.push(range);
-            }
+        for key in spec.keys_in(args) {
+            let one = shares
+                .confirmed_since(database, key)
+                .map(|since| (Range::of(key), since));
+            ranges.extend(one.filter(|one| !ranges.contains(one)));
         }
     }
 }
@@ -122,10 +146,10 @@ pub(crate) fn admit_confirmed(
     ranges: &mut ConfirmedRanges,
     is_write: bool,
     tokens: &mut Tokens<'_>,
-    (process, now): (&Process, Now),
+    process: &Process,
 ) -> Result<(), CommandError> {
-    if ranges.len() == Range::all().count() {
-        ranges.retain(|&mut range| {
+    if ranges.len() >= Range::all().count() {
+        ranges.retain(|&mut (range, _)| {
             let home = process.homes.home(range);
             tokens.holds(home)
                 && tokens
@@ -135,11 +159,11 @@ pub(crate) fn admit_confirmed(
         });
     }
     // A script that will be refused may not have taken the shards of its keys.
-    ranges.retain(|&mut range| tokens.holds(process.homes.home(range)));
-    let admitted = ranges.iter().try_for_each(|&range| {
+    ranges.retain(|&mut (range, _)| tokens.holds(process.homes.home(range)));
+    let admitted = ranges.iter().try_for_each(|&(range, since)| {
         match tokens.shard(process.homes.home(range)).replication_mut() {
             Some(replication) if !lacks_quorum(process) => {
-                replication.admit_confirmed(range, is_write, now.cluster_time())
+                replication.admit_confirmed(range, is_write, Epoch(since))
             }
             _ => Err(Obstacle::NoQuorum),
         }
@@ -164,12 +188,13 @@ fn lacks_quorum(process: &Process) -> bool {
 }
 
 impl Dispatcher<'_> {
-    /// What the reply of the command that has just used these shards must wait for. Its scripts may have added to `ranges`.
+    /// What the reply of the command that has just used these shards must wait for. Its scripts may have used other ranges than the `named` ones.
     pub(crate) fn begin_confirmation(
         &mut self,
-        mut ranges: ConfirmedRanges,
+        named: &ConfirmedRanges,
         tokens: &mut Tokens<'_>,
     ) -> Option<Arc<Confirmation>> {
+        let mut ranges: SmallVec<[Range; 4]> = named.iter().map(|one| one.0).collect();
         tokens.for_each(|shard| ranges.extend(shard.scripted_ranges.drain(..)));
         let confirmation = (!ranges.is_empty()).then(|| Confirmation::new(self.own))?;
         ranges.sort_unstable();
@@ -200,15 +225,18 @@ impl Dispatcher<'_> {
             last.since.0 == now && last.destination.connection == destination.connection
         });
         let since = last.map_or_else(|| (now, self.host().clock_us()), |last| last.since);
-        self.confirmations.replies.push(UnconfirmedReply {
+        let held = UnconfirmedReply {
             destination,
             reply,
             confirmation,
             is_write,
             since,
             is_passed,
+            is_doubtful: false,
             inquiry: None,
-        });
+        };
+        self.confirmations.held_bytes += held.bytes();
+        self.confirmations.replies.push(held);
     }
 
     /// Passes what the core's own shard has heard from its replicas to the cores that hold the replies.
@@ -217,9 +245,6 @@ impl Dispatcher<'_> {
         if self.confirmations.version > 0
             && let Some(replication) = shard.replication_mut()
         {
-            if std::mem::take(&mut self.confirmations.has_new_rule) {
-                replication.forget_missed_holders();
-            }
             replication.settle_confirmations(|core| self.note_written(core));
         }
     }
@@ -227,7 +252,13 @@ impl Dispatcher<'_> {
     /// The replies whose wait is over. Those that were not confirmed have become errors.
     pub(crate) fn take_settled_replies(&mut self) -> Vec<UnconfirmedReply> {
         let (now, is_hopeless) = (self.now().cluster_time(), lacks_quorum(self.process));
+        // A long script keeps its shard from sending and from acknowledging.
+        let is_busy = self.tokens().scripted_count() > 0
+            || self.nodes().is_some_and(RemoteNodes::is_any_slow);
         let mut settled = Vec::from_iter(self.confirmations.replies.extract_if(.., |one| {
+            if is_busy {
+                one.since.0 = now;
+            }
             one.confirmation.outcome().is_some()
                 || is_hopeless
                 || now.ms_since(one.since.0) >= CONFIRMATION_MS_MAX
@@ -237,10 +268,12 @@ impl Dispatcher<'_> {
         }
         let (now_us, mut counts) = (self.host().clock_us(), lock(&self.handle.confirmations));
         for one in &mut settled {
+            self.confirmations.held_bytes -= one.bytes();
             let us = now_us.saturating_sub(one.since.1);
             counts.durations.0[Durations::place(us)] += 1;
             counts.us += us;
-            if one.confirmation.outcome() != Some(true) {
+            if one.confirmation.outcome() != Some(true) || one.is_doubtful {
+                one.confirmation.give_up();
                 counts.failed_count += 1;
                 self.cleanups
                     .release(std::mem::take(&mut one.reply).take_leases());

@@ -95,14 +95,9 @@ impl<'n> Dispatcher<'n> {
             .held_replies
             .iter()
             .map(|held| held.reply.bytes.len())
-            .chain(
-                self.confirmations
-                    .replies
-                    .iter()
-                    .map(|held| size_of_val(held) + held.reply.bytes.capacity()),
-            )
             .sum();
-        self.memory.account_nodes(heap_bytes + held_bytes);
+        self.memory
+            .account_nodes(heap_bytes + held_bytes + self.confirmations.heap_bytes());
     }
 
     /// Reclaims expired items and fields. Returns when there will be more: now if there already are, or if the shard is

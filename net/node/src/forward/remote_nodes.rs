@@ -145,6 +145,10 @@ impl<'n> RemoteNodes<'n> {
             && self.view().is_some_and(|view| view.is_heard(node))
     }
 
+    pub(crate) fn is_any_slow(&self) -> bool {
+        self.links.busy.iter().any(|&node| self.is_slow(node))
+    }
+
     /// How much longer than usual another node's connection may be silent. A node that was busy needs time for its next ping.
     pub(crate) fn grace_ms(&self) -> u64 {
         let was_busy = (self.busy_at).is_some_and(|at| self.now.ms_since(at) < SILENT_MS_MAX);

@@ -129,7 +129,11 @@ impl Process {
     pub(crate) fn confirmed_shares(&self) -> Option<Arc<Shares>> {
         (self.shares.version.load(Relaxed) > 0 && self.cluster.is_some())
             .then(|| self.budget.shares())
-            .filter(|shares| shares.confirmed().next().is_some())
+            .filter(|shares| {
+                shares
+                    .iter()
+                    .any(|(_, share)| share.confirmed_since.is_some())
+            })
     }
 
     /// The own policy of a share that has all keys that a client may use in its database.

@@ -4,18 +4,15 @@
 
 use fulmar_cluster::Range;
 use fulmar_commands::table::{CommandId, Handler, Scope};
-use fulmar_shard::{Access, Bug, LEASED_BYTES_MIN};
+use fulmar_shard::{Access, Bug};
 
 use super::execute::route_of;
 use super::{Client, Context, Request};
+use crate::dispatch::Dispatcher;
 use crate::dispatch::confirmations::{ConfirmedRanges, add_confirmed, admit_confirmed};
 use crate::dispatch::halt::{Attempt, Event};
-use crate::dispatch::{Dispatcher, PENDING_REPLIES_MAX};
 use crate::forward::forwards::{Destination, Target};
 use crate::forward::gather::SELECT;
-
-/// The most replies that are held for one link of another node.
-const LINK_REPLIES_MAX: usize = 4_096;
 
 impl Client {
     /// `None` for any other request. Neither replicas nor hot copies answer such a one.
@@ -39,7 +36,7 @@ impl Client {
     }
 
     /// The ranges in which a request names such keys.
-    fn confirmed_ranges(
+    pub(super) fn confirmed_ranges(
         &self,
         request: &Request<'_, '_>,
         dispatcher: &Dispatcher<'_>,
@@ -86,10 +83,14 @@ impl Client {
         if ranges.is_empty() && !self.may_use_confirmed(request) {
             return self.execute(request, context);
         }
-        match (self.origin.can_wait(), context.output.passed_count()) {
-            (true, PENDING_REPLIES_MAX..) => return Err(Event::Reply.into()),
-            (false, LINK_REPLIES_MAX..) => return Err(Event::Cluster.into()),
-            _ => {}
+        if context.dispatcher.confirmations.is_full() && context.output.passed_count() > 0 {
+            // A link must go on for its other clients.
+            return Err(if self.origin.can_wait() {
+                Event::Reply
+            } else {
+                Event::Cluster
+            }
+            .into());
         }
         let command = match request.spec.handler {
             Handler::Server(parse) => Some(parse(request.argv.args)?),
@@ -107,11 +108,10 @@ impl Client {
             && attempt.is_ok()
             && let Some(confirmation) = context
                 .dispatcher
-                .begin_confirmation(ranges, context.tokens)
+                .begin_confirmation(&ranges, context.tokens)
         {
             let (reply, form) = (context.output.replies().take_from(start), request.form);
-            // Long replies must not pile up.
-            let is_passed = context.aside.is_none() && reply.len() < LEASED_BYTES_MIN;
+            let is_passed = context.aside.is_none();
             let destination = match is_passed {
                 true => Destination {
                     connection: context.id,
@@ -129,6 +129,20 @@ impl Client {
         attempt
     }
 
+    /// Whether it can overtake only commands on other keys, as any command on one key may.
+    pub(super) fn may_overtake(
+        &self,
+        request: &Request<'_, '_>,
+        dispatcher: &Dispatcher<'_>,
+    ) -> bool {
+        self.confirmed.is_some()
+            && request.spec.has_one_key
+            && !self.marks_shards()
+            && request
+                .first
+                .is_some_and(|&(shard, _)| !dispatcher.has_batches_for(shard))
+    }
+
     /// The last step of its preparation.
     #[inline(never)]
     pub(super) fn prepare_confirmed(
@@ -140,18 +154,21 @@ impl Client {
         let ranges = self.confirmed.get_or_insert_default();
         // A receipt does not say which keys its write has used. Those of the cache need it in a minority too.
         let is_optional = request.spec.id == CommandId::RECEIPT && ranges.is_empty();
-        ranges.extend(is_optional.then(|| Range::of(request.argv.args[1])));
-        match admit_confirmed(
-            ranges,
-            is_write,
-            context.tokens,
-            (process, context.dispatcher.now()),
-        ) {
+        ranges.extend(is_optional.then(|| (Range::of(request.argv.args[1]), 0)));
+        match admit_confirmed(ranges, is_write, context.tokens, process) {
             Err(_) if is_optional => ranges.clear(),
             admitted => admitted?,
         }
+        if request.spec.has_one_key
+            && let [(range, _)] = ranges[..]
+        {
+            context
+                .tokens
+                .shard(process.homes.home(range))
+                .limit_to_one_key();
+        }
         // A read adds to the log too, which would keep a hand-over from ending.
-        let is_paused = |&range: &Range| {
+        let is_paused = |&(range, _): &(Range, _)| {
             context
                 .tokens
                 .shard(process.homes.home(range))

@@ -156,7 +156,8 @@ impl Client {
         (request.chains.iter().flatten()).for_each(|staged| mask.insert(staged.shard));
         // A message may announce the writes before it, so it must not overtake them.
         let is_publish = spec.is_publish() && !Bug::PublishOvertakes.is_on();
-        if !mask.is_empty() || is_exec || is_publish || spec.scope == Scope::Script {
+        let may_overtake = mask.is_empty() || self.may_overtake(request, context.dispatcher);
+        if !may_overtake || is_exec || is_publish || spec.scope == Scope::Script {
             context.require_no_pending()?;
         }
         if is_publish && request.bytes_count() > UNASKED_BYTES_MAX {
@@ -180,7 +181,7 @@ impl Client {
         }
         debug_assert!(mask.iter().all(|shard| context.tokens.holds(shard)));
         debug_assert!(
-            mask.is_empty() || context.output.pending_count() == 0,
+            may_overtake || context.output.pending_count() == 0,
             "it overtakes no earlier command"
         );
         if is_exec && self.was_long {

@@ -187,12 +187,18 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
     });
     let is_split = matches!(attempt, Err(Halt::Refuse(CommandError::CrossSlot)));
     let has_failed = is_split || failures(context.dispatcher) > failed_count;
+    if let Some(held) = context
+        .dispatcher
+        .confirmations
+        .replies
+        .get_mut(unconfirmed_count)
+    {
+        held.is_doubtful = has_failed && forward.stays_unknown_after(&held.reply.bytes);
+        return Returned::Unconfirmed;
+    }
     let error = attempt.as_ref().map_or(&[][..], |replies| &replies.bytes);
     let is_unknown = has_failed && forward.stays_unknown_after(error);
     match attempt {
-        Ok(_) if context.dispatcher.confirmations.replies.len() > unconfirmed_count => {
-            Returned::Unconfirmed
-        }
         Ok(_) if context.dispatcher.held_replies.len() > held_count => Returned::Detached,
         _ if is_unknown => Returned::Failed(Failure::Unknown),
         Ok(replies)

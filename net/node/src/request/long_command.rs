@@ -269,7 +269,7 @@ fn end<'n>(mut long: LongCommand<'n>, dispatcher: &mut Dispatcher<'n>) -> Ended 
     Ended {
         origin: long.origin,
         reply: form.frame(long.reply, &dispatcher.process().budget),
-        confirmation: dispatcher.begin_confirmation(long.confirmed, &mut long.tokens),
+        confirmation: dispatcher.begin_confirmation(&long.confirmed, &mut long.tokens),
         writes: long.tokens.take_large_writes(),
         us: dispatcher.host().clock_us().saturating_sub(long.since_us),
     }

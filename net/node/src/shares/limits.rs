@@ -56,7 +56,7 @@ impl Limits {
         limits.fit(conditions);
         if let [only] = &mut limits.shares[..] {
             *only = Share {
-                is_confirmed: only.is_confirmed,
+                confirmed_since: only.confirmed_since,
                 ..Share::named(Share::DEFAULT_NAME)
             };
         }
@@ -79,7 +79,7 @@ impl Limits {
         let (mut share, name) = (
             Share {
                 eviction: rule.policy,
-                is_confirmed: rule.is_confirmed,
+                confirmed_since: rule.is_confirmed.then(|| rule.since.unwrap_or(0)),
                 ..Share::named(&rule.name)
             },
             &rule.name,

@@ -39,7 +39,7 @@ proptest! {
     #[test]
     fn a_rule_survives_its_text(prefix in proptest::collection::vec(any::<u8>(), 0..20), part in 0..10_000, bytes: u64) {
         let (prefix, min, max) = ([&prefix[..], b":"].concat(), format!("{}.{:02}%", part / 100, part % 100), bytes.to_string());
-        let words = [b"a", &b"prefix"[..], &prefix, b"min", min.as_bytes(), b"max", max.as_bytes(), b"db", b"3", b"policy", b"s3-fifo", b"confirm", b"replicas"];
+        let words = [b"a", &b"prefix"[..], &prefix, b"min", min.as_bytes(), b"max", max.as_bytes(), b"db", b"3", b"policy", b"s3-fifo", b"confirm", b"replicas", b"since", b"7"];
         let rule = ShareRule::parse(&words).expect("valid");
         assert!(!rule.to_string().contains(['\n', '\r']));
         assert_eq!(rule.to_string().parse(), Ok(rule));

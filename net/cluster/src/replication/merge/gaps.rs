@@ -3,12 +3,13 @@
 //! ```text
 //! ... the writes that it has | after ..... the gap ..... | until: a new term, whose changed keys are tracked ...
 //! ```
-//! Gaps reach followers and snapshots in *parts*: `until u64 | 0, records` or `until u64 | 1, head`.
+//! Gaps reach followers and snapshots in *parts*: `until u64 | 0, records` or `until u64 | 1, head, missed nodes`.
 
 use super::changed_keys::{ChangedKeys, Forgotten, KeyChange, RecordCursor};
 use crate::message::{Field, MessageError, structs};
 use crate::replication::limits::{GAPS_MAX, TRACKED_DELETIONS_MS, TRACKED_EMPTY_MS, TRACKED_MS};
-use crate::{Seq, Term};
+use crate::topology::CopyList;
+use crate::{NodeId, Seq, Term};
 
 /// A place in the order of a range's writes. The default is before all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +40,8 @@ pub(super) struct Gap {
     pub(super) head: GapHead,
     /// The keys that were written from then on, until the next gap.
     pub(super) changed: ChangedKeys,
+    /// The holders that were away when it opened, until they are back.
+    missed: CopyList,
 }
 
 /// The gaps of one copy, the oldest first.
@@ -82,6 +85,30 @@ impl Gaps {
         );
     }
 
+    /// Notes who has the writes of the gap that was just opened.
+    pub(in crate::replication) fn set_missed(&mut self, until: Term, nodes: CopyList) {
+        self.entry(until).missed = nodes;
+    }
+
+    /// Those nodes, of the gaps that end behind `term`.
+    pub(in crate::replication) fn missed_after(&self, term: Term) -> impl Iterator<Item = &NodeId> {
+        self.iter()
+            .filter(move |gap| gap.until > term)
+            .flat_map(|gap| &gap.missed)
+    }
+
+    /// These are back. True if one was missed.
+    pub(in crate::replication) fn end_missed(&mut self, nodes: &[NodeId]) -> bool {
+        let was_missed = self
+            .missed_after(Term::default())
+            .any(|node| nodes.contains(node));
+        self.all
+            .iter_mut()
+            .for_each(|gap| gap.missed.retain(|node| !nodes.contains(node)));
+        self.revision += u32::from(was_missed);
+        was_missed
+    }
+
     /// Forgets those of terms that are discarded.
     pub(in crate::replication) fn truncate(&mut self, last: Term) {
         self.all.retain(|gap| gap.until <= last);
@@ -103,7 +130,7 @@ impl Gaps {
                 own.changed.extend(&gap.changed);
                 // Unless its head is still to come.
                 if gap.head.after.term != gap.until {
-                    own.head = gap.head;
+                    (own.head, own.missed) = (gap.head, gap.missed);
                 }
             }
         }
@@ -124,6 +151,7 @@ impl Gaps {
                 let own = self.entry(gap.until);
                 own.changed.extend(&gap.changed);
                 if is_inside {
+                    own.missed.clone_from(&gap.missed);
                     own.head = GapHead {
                         after: gap.head.after.max(after),
                         ..gap.head
@@ -156,6 +184,7 @@ impl Gaps {
                 until,
                 head,
                 changed: ChangedKeys::default(),
+                missed: CopyList::new(),
             });
             self.all.sort_by_key(|gap| gap.until);
         }
@@ -226,6 +255,9 @@ impl Gaps {
         let mut part = Vec::new();
         (gap.until, records.is_empty().then_some(gap.head)).write(&mut part);
         part.extend_from_slice(records);
+        if records.is_empty() {
+            gap.missed.write(&mut part);
+        }
         Some(part)
     }
 
@@ -237,7 +269,9 @@ impl Gaps {
         let (until, head): (Term, Option<GapHead>) = Field::read(&mut part)?;
         let gap = self.entry(until);
         let before = gap.changed.heap_bytes();
-        gap.head = head.unwrap_or(gap.head);
+        if let Some(head) = head {
+            (gap.head, gap.missed) = (head, Field::read(&mut part).unwrap_or_default());
+        }
         KeyChange::decode_all(part).for_each(|change| gap.changed.insert(change));
         Ok(gap.changed.heap_bytes().saturating_sub(before))
     }
@@ -256,6 +290,7 @@ impl Gaps {
             };
             Gap {
                 changed: gap.changed.without(least),
+                missed: gap.missed.clone(),
                 ..*gap
             }
         };

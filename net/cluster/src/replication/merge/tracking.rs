@@ -62,7 +62,7 @@ impl Replication {
         }
     }
 
-    pub(super) fn announce_gaps(&mut self, range: Range) {
+    pub(in crate::replication) fn announce_gaps(&mut self, range: Range) {
         self.senders
             .iter_mut()
             .for_each(|sender| sender.note_gap_news(range));

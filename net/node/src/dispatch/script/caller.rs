@@ -304,13 +304,19 @@ impl Caller<'_, '_, '_> {
     ) -> Result<(), CommandError> {
         let (process, mut ranges) = (self.shards.publisher.process, ConfirmedRanges::new());
         add_confirmed(command, Some(self.shards.database), shares, &mut ranges);
+        // Clients would take the bare error to mean that nothing of the script was executed.
         admit_confirmed(
             &mut ranges,
             command.0.is_write(),
             self.shards.tokens,
-            (process, self.now),
-        )?;
-        for range in ranges {
+            process,
+        )
+        .map_err(|error| {
+            CommandError::script(format!(
+                "ERR Script can't use a key of a share with CONFIRM: {error}"
+            ))
+        })?;
+        for (range, _) in ranges {
             let used = &mut self
                 .shards
                 .tokens

@@ -351,7 +351,12 @@ impl Blocked {
         }
         let chains = &mut Vec::new();
         let request = &mut Request::of(spec, &args, chains, form);
-        let place = client.place(request, context.dispatcher)?;
+        client.needs_primary = !client
+            .confirmed_ranges(request, context.dispatcher)
+            .is_empty();
+        let place = client.place(request, context.dispatcher);
+        client.needs_primary = false;
+        let place = place?;
         if spec.is_write() {
             client.record_writes(request, context.dispatcher);
         }

@@ -40,7 +40,7 @@ pub(super) fn begin_set(
     _: &Client,
     context: &mut Context<'_, '_>,
 ) -> Attempt<Box<dyn Job>> {
-    let (process, rule) = (
+    let (process, mut rule) = (
         context.dispatcher.process(),
         ShareRule::parse(&args[2..]).map_err(|reason| refusal(&reason))?,
     );
@@ -72,6 +72,14 @@ pub(super) fn begin_set(
             .map(|view| view.topology().replicas_wanted()),
     )
     .map_err(|reason| refusal(&reason))?;
+    if rule.is_confirmed && rule.since.is_none() {
+        let old = process
+            .shares
+            .all()
+            .into_iter()
+            .find(|old| old.name == rule.name && old.is_confirmed);
+        rule.since = old.map_or_else(|| Some(context.dispatcher.epoch().0), |old| old.since);
+    }
     process
         .check_share(&rule)
         .map_err(|reason| refusal(&reason))?;
