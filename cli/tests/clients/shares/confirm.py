@@ -172,6 +172,6 @@ def a_write_outwaits_a_long_script_and_a_replica_passes_reads_on(context):
     with Cluster(context, 2, share=CONFIRMED, layout="whole") as cluster:
         primary, replica = by_role(cluster, KEY)
         with primary.connect(30) as link, Connection(replica.replica_port) as reader:
-            link.send(encode("XADD", KEY, "1-1", "a", "b") + encode("EVAL", BUSY, 0, 4))
+            link.send(encode("XADD", KEY, "1-1", "a", "b") + encode("EVAL", BUSY, 1, KEY, 4))
             equal([link.reply(), link.reply()], [b"1-1", None], "the replies")
             equal(len(reader.ok("XREAD", "BLOCK", 100, "STREAMS", KEY, 0)), 1, "streams")

@@ -23,8 +23,9 @@ use crate::stats::commands::Durations;
 use crate::wire::form::with_sink;
 use crate::wire::replies::Replies;
 
-/// No reply waits longer, unless a node is busy.
+/// How long a reply waits at most: while no node is busy, and in all.
 const CONFIRMATION_MS_MAX: u64 = 2_500;
+const BUSY_MS_MAX: u64 = 60_000;
 /// While a core's replies take more, each connection has only one of them.
 const HELD_BYTES_MAX: usize = 1 << 20;
 
@@ -54,7 +55,9 @@ pub(crate) struct UnconfirmedReply {
     pub(crate) reply: Replies,
     confirmation: Arc<Confirmation>,
     is_write: bool,
+    /// In milliseconds and in microseconds.
     since: (Time, u64),
+    deadline: Time,
     /// Its client's later commands don't wait for it.
     pub(crate) is_passed: bool,
     /// It is an error, but an earlier attempt may have had its effect.
@@ -133,10 +136,13 @@ pub(crate) fn add_confirmed(
         }
     } else if !GUARDS.contains(&spec.id) {
         for key in spec.keys_in(args) {
-            let one = shares
+            if let Some(one) = shares
                 .confirmed_since(database, key)
-                .map(|since| (Range::of(key), since));
-            ranges.extend(one.filter(|one| !ranges.contains(one)));
+                .map(|since| (Range::of(key), since))
+                && let Err(place) = ranges.binary_search(&one)
+            {
+                ranges.insert(place, one);
+            }
         }
     }
 }
@@ -231,6 +237,7 @@ impl Dispatcher<'_> {
             confirmation,
             is_write,
             since,
+            deadline: now.plus_ms(CONFIRMATION_MS_MAX),
             is_passed,
             is_doubtful: false,
             inquiry: None,
@@ -257,11 +264,11 @@ impl Dispatcher<'_> {
             || self.nodes().is_some_and(RemoteNodes::is_any_slow);
         let mut settled = Vec::from_iter(self.confirmations.replies.extract_if(.., |one| {
             if is_busy {
-                one.since.0 = now;
+                one.deadline = now
+                    .plus_ms(CONFIRMATION_MS_MAX)
+                    .min(one.since.0.plus_ms(BUSY_MS_MAX));
             }
-            one.confirmation.outcome().is_some()
-                || is_hopeless
-                || now.ms_since(one.since.0) >= CONFIRMATION_MS_MAX
+            one.confirmation.outcome().is_some() || is_hopeless || now >= one.deadline
         }));
         if settled.is_empty() {
             return settled;
