@@ -89,3 +89,17 @@ def too_many_waiting_commands_cost_connections_and_no_keys(context):
             context.note(f"{words}")
             require(words[b"+OK"] + words[b"-OOM"] > 200 * PIPELINE, f"{words}")
             require(first.ok("DBSIZE") >= keys_count, "keys are gone")
+
+
+@check(timeout=120, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)
+def a_message_for_all_evicts_little(context):
+    with crowd(context, "allkeys-lru", 3_000) as (first, links):
+        for link in links:
+            link.sendall(encode("SUBSCRIBE", "all"))
+            link.recv(100)
+        keys_count = first.ok("DBSIZE")
+        for text in "v" * 15_000, "v" * 70_000:
+            first.ok("PUBLISH", "all", text)
+            message = encode("message", "all", text)
+            require(all(link.makefile("rb").read(len(message)) == message for link in links), "a message is wrong")
+        require(first.ok("DBSIZE") > keys_count * 2 / 3, f"{first.ok('DBSIZE')} of {keys_count} keys are left")

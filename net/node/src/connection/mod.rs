@@ -470,6 +470,20 @@ impl Connection {
         });
     }
 
+    /// Begins a send without the back end, and returns how much the socket has taken.
+    pub(crate) fn send_now(&mut self, replies: &mut Replies, pool: &mut Pool) -> usize {
+        let has_values = replies.has_leases();
+        if has_values {
+            pool.fit(&mut replies.bytes);
+        }
+        self.start_sending(replies);
+        if has_values {
+            0
+        } else {
+            self.socket.send_now(&replies.bytes)
+        }
+    }
+
     /// Whether it may have more to do once its send is complete: to close, to move, or to go on behind a long reply.
     #[inline]
     pub(crate) fn awaits_completion(&self) -> bool {

@@ -35,11 +35,7 @@ impl Connection {
             progress = self.receive(&step[..count], dispatcher, pool);
         }
         pool.give(step);
-        // Shrinking it in place would leave a hole that is too small for the next buffer.
-        if self.input.capacity() > 2 * self.input.len() {
-            let exact = self.input.clone();
-            pool.give(std::mem::replace(&mut self.input, exact));
-        }
+        pool.fit(&mut self.input);
         self.encryption.shrink();
         self.account(dispatcher);
         (total, progress)

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use fulmar_shard::Balancer;
 
 use super::Core;
+use crate::connection::Progress;
 use crate::dispatch::waits::Wake;
 use crate::host::{Backend, ConnectionId};
 
@@ -46,6 +47,32 @@ impl<B: Backend> Core<'_, B> {
             && self.dispatcher.tokens().scripted_count() == 0
         {
             self.dispatcher.wait(Wake::Memory, ConnectionId::NOBODY);
+        }
+    }
+
+    /// While memory is tight, output does not wait for the end of the turn. One message may be copied for thousands of clients in it.
+    pub(super) fn send_early(&mut self, id: ConnectionId) {
+        let Some(connection) = self.connections.get_mut(id).filter(|one| {
+            self.dispatcher.memory.is_tight()
+                && one.service().is_for_clients()
+                && one.has_output()
+                && !one.is_sending()
+                && !one.is_over()
+        }) else {
+            return;
+        };
+        let mut replies = connection.take_output(&mut self.dispatcher, &mut self.pool);
+        let sent = connection.send_now(&mut replies, &mut self.pool);
+        self.handle.counters.sent_bytes.add(sent as u64);
+        match connection.sent_part(sent) {
+            Some(offset) => self.network.send_rest(connection.fd(), id, replies, offset),
+            None => self.pool.give(replies.bytes),
+        }
+        connection.account(&mut self.dispatcher);
+        if connection.resume_after_send() == Progress::Again
+            && !std::mem::replace(&mut connection.listed.as_ready, true)
+        {
+            self.ready.push_back(id);
         }
     }
 

@@ -474,7 +474,7 @@ impl<'n, B: Backend> Core<'n, B> {
             connection.listed.as_ready = true;
             self.ready.push_back(id);
         }
-        // Replies are sent at the end of the turn, never earlier. The completion of a short send is only seen
+        // Replies are sent at the end of the turn. The completion of a short send is only seen
         // in the next turn, and there may be no event that starts one.
         if connection.has_output() && !connection.is_sending() && !connection.listed.as_sendable {
             connection.listed.as_sendable = true;
@@ -486,6 +486,7 @@ impl<'n, B: Backend> Core<'n, B> {
             self.slow_readers.push(id);
         }
         if !connection.is_steady() || self.dispatcher.memory.is_tight() || self.control.is_some() {
+            self.send_early(id);
             self.settle(id);
         }
     }
@@ -648,15 +649,15 @@ impl<'n, B: Backend> Core<'n, B> {
         for id in sendable.drain(..) {
             if let Some(connection) = self.connections.get_mut(id) {
                 connection.listed.as_sendable = false;
+                // It has sent early.
+                if connection.is_sending() {
+                    continue;
+                }
                 let replies = connection.take_output(&mut self.dispatcher, &mut self.pool);
                 if replies.is_empty() {
                     self.settle(id);
                     continue;
                 }
-                debug_assert!(
-                    !connection.is_sending(),
-                    "a connection has one send at a time"
-                );
                 connection.start_sending(&replies);
                 // The completion of a short send would not wake the core.
                 if connection.awaits_completion() {

@@ -30,8 +30,8 @@ pub trait Socket: Send {
     /// The other end, if it is connected by TCP.
     fn remote_address(&self) -> Option<SocketAddr>;
 
-    /// Sends a few bytes if there is room for them.
-    fn send_now(&self, bytes: &[u8]);
+    /// Sends as much as there is room for, and returns its length. An error is left to the next send.
+    fn send_now(&self, bytes: &[u8]) -> usize;
 
     /// Reads what has arrived, and returns its length. An end or an error is left to the next receive.
     fn receive_now(&self, pieces: &mut [IoSliceMut<'_>]) -> usize;

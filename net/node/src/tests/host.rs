@@ -139,7 +139,9 @@ impl Socket for Handle {
     fn remote_address(&self) -> Option<SocketAddr> {
         Some(ADDRESS)
     }
-    fn send_now(&self, _: &[u8]) {}
+    fn send_now(&self, _: &[u8]) -> usize {
+        0
+    }
     fn receive_now(&self, _: &mut [IoSliceMut<'_>]) -> usize {
         0
     }

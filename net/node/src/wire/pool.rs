@@ -31,6 +31,14 @@ impl Pool {
         }
     }
 
+    /// Replaces a mostly empty buffer by a copy. Shrinking it in place would leave a hole that is too small for the next one.
+    pub(crate) fn fit(&mut self, buffer: &mut Vec<u8>) {
+        if buffer.capacity() > 2 * buffer.len() {
+            let exact = buffer.clone();
+            self.give(std::mem::replace(buffer, exact));
+        }
+    }
+
     /// Frees the buffers of a closed connection, one in each turn. All at once would pause the core.
     pub(crate) fn discard(&mut self, buffers: impl Iterator<Item = Vec<u8>>) {
         if !self.is_shrinking() {

@@ -49,9 +49,8 @@ impl Socket for KernelSocket {
         getpeername(&self.0).ok()??.try_into().ok()
     }
 
-    fn send_now(&self, bytes: &[u8]) {
-        // If the client has gone, this fails and does not matter.
-        let _ = send(&self.0, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
+    fn send_now(&self, bytes: &[u8]) -> usize {
+        send(&self.0, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL).unwrap_or(0)
     }
 
     fn receive_now(&self, pieces: &mut [IoSliceMut<'_>]) -> usize {

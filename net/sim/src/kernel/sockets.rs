@@ -33,8 +33,8 @@ impl Socket for SimSocket {
         Some(self.0.lock().streams[self.1.0].remote)
     }
 
-    fn send_now(&self, bytes: &[u8]) {
-        self.0.lock().write(self.1, bytes);
+    fn send_now(&self, bytes: &[u8]) -> usize {
+        self.0.lock().write(self.1, bytes).unwrap_or(0)
     }
 
     fn receive_now(&self, pieces: &mut [IoSliceMut<'_>]) -> usize {
