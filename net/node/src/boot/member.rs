@@ -161,7 +161,7 @@ fn coordinator(
         cores: config.shards,
         weight: cluster.weight,
         zone: cluster.zone.clone(),
-        memory_mib: cluster.memory_mib(config.memory_bytes_max, config.flash.is_some()),
+        memory_mib: cluster.memory_mib(config.memory_bytes_max, config),
     };
     let name = ClusterId::founded(host.random());
     // With --bootstrap-expect, `Founding` decides later who founds it. The targets are known once

@@ -75,12 +75,14 @@ impl ClusterConfig {
             .wrapping_add(self.announce_port.unwrap_or(resp_port))
     }
 
-    /// What the node offers the cluster if it has this memory limit. With flash, that does not tell how much it can hold.
-    pub(crate) fn memory_mib(&self, limit_bytes: u64, has_flash: bool) -> Option<u32> {
+    /// What the node offers the cluster if it has this memory limit. With flash, that does not tell how much it can hold,
+    /// unless its policy protects keys: these stay in memory.
+    pub(crate) fn memory_mib(&self, limit_bytes: u64, config: &super::Config) -> Option<u32> {
         if self.is_vote_only {
             return Some(0);
         }
-        (!has_flash).then(|| u32::try_from(limit_bytes >> 20).unwrap_or(u32::MAX).max(1))
+        (config.flash.is_none() || !config.eviction.may_lose(false))
+            .then(|| u32::try_from(limit_bytes >> 20).unwrap_or(u32::MAX).max(1))
     }
 
     pub(crate) fn hang_ms(&self) -> u64 {
