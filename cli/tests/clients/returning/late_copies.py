@@ -400,3 +400,20 @@ def a_moved_range_stays_in_a_snapshot_until_its_new_holder_has_saved_it(context)
             else:
                 wait_until(lambda nodes=(old, new): sum(map(items, nodes)) == 300, 20, "the moved keys are freed", 0.2)
                 require(not kept_file(old), "a file was kept")
+
+
+@check(timeout=100, **ONCE)
+def a_restart_does_not_overwrite_the_only_file_of_a_moved_range(context):
+    with saving_cluster(context, 1, replicas=0, snapshot_every=3_600) as cluster:
+        old, new, cluster.count = cluster.nodes[0], cluster.make_node(), 2
+        write(old, [("SET", "key", 1), ("SAVE",)])
+        new.flags |= {"snapshot_dir": f"{new.directory}/snapshots", "bootstrap_expect": None}
+        new.start()
+        shutil.rmtree(new.flags["snapshot_dir"])
+        os.symlink("/dev/null", new.flags["snapshot_dir"])
+        cluster.wait_ready()
+        cluster.wait_still(old)
+        old.kill()
+        bring_back(cluster, old)
+        require(kept_file(old), "the file is gone, although the new holder can't save")
+        new.kill()

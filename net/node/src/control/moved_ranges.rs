@@ -8,6 +8,7 @@ use fulmar_cluster::{FormatLevel, Range, RangeSet, Time, Topology};
 
 use super::Control;
 use crate::cluster::board::Work;
+use crate::locks::lock;
 
 /// So long after the last move the memory is freed in any case, and the file is kept instead.
 const KEPT_MS_MAX: u64 = 30 * 60_000;
@@ -16,6 +17,7 @@ const KEPT_MS_MAX: u64 = 30 * 60_000;
 pub(super) struct MovedRanges {
     kept: RangeSet,
     moved_at: Time,
+    was_member: bool,
     /// Another node waits to hear what this one has saved.
     is_asked: bool,
     announces_at: Time,
@@ -27,13 +29,14 @@ impl Control<'_> {
         let (own, snapshots) = (self.shared.own, &self.process.snapshots);
         let is_member =
             |one: &Topology| one.branch().is_none() && one.is_life_of(own, self.shared.incarnation);
+        let is_regular =
+            next.format_level() >= FormatLevel::MERGES && snapshots.every_seconds() > 0;
         let mut kept = RangeSet::EMPTY;
         if let Some(before) = &self.newest
             && is_member(before)
             && is_member(next)
             && next.epoch() == before.epoch().next()
-            && next.format_level() >= FormatLevel::MERGES
-            && snapshots.every_seconds() > 0
+            && is_regular
         {
             // After the death of its primary, a copy is offered for a merge instead.
             let has_moved = |&range: &Range| {
@@ -43,6 +46,19 @@ impl Control<'_> {
             };
             kept = snapshots.saved_ranges().iter().filter(has_moved).collect();
         }
+        // A node that has restarted must give such copies up, so only its file has them.
+        if is_regular
+            && is_member(next)
+            && !std::mem::replace(&mut self.moved.was_member, true)
+            && next.replicas_wanted() == 0
+        {
+            let orphans = snapshots
+                .saved_ranges()
+                .iter()
+                .filter(|&range| next.copies(range).primary != own)
+                .collect();
+            lock(&snapshots.state).orphans = orphans;
+        }
         if kept != self.moved.kept {
             (self.moved.kept, self.moved.moved_at) = (kept.clone(), now);
             self.begin(Work::KeepMoved(Box::new(kept)), now);
@@ -51,7 +67,8 @@ impl Control<'_> {
 
     /// To be called once a tick.
     pub(crate) fn announce_saved_ranges(&mut self, now: Time) {
-        let (snapshots, asks) = (&self.process.snapshots, !self.moved.kept.is_empty());
+        let (snapshots, keeps) = (&self.process.snapshots, !self.moved.kept.is_empty());
+        let asks = keeps || !lock(&snapshots.state).orphans.is_empty();
         if now < self.moved.announces_at || !(std::mem::take(&mut self.moved.is_asked) || asks) {
             return;
         }
@@ -63,10 +80,11 @@ impl Control<'_> {
                 .filter(|&range| topology.copies(range).is_complete_at(self.shared.own))
                 .filter(|&range| saved.contains(range) || !will_save)
                 .collect();
+            self.forget_orphans(&ranges);
             let payload = [vec![u8::from(asks)], ranges.encode()].concat();
             self.tell_all(DatagramKind::SavedRanges, &payload, now);
         }
-        if asks && now.ms_since(self.moved.moved_at) >= KEPT_MS_MAX {
+        if keeps && now.ms_since(self.moved.moved_at) >= KEPT_MS_MAX {
             snapshots.keep_file(&*self.process.host);
             self.drop_moved(self.moved.kept.clone(), now);
         }
@@ -77,8 +95,14 @@ impl Control<'_> {
             && let Some(ranges) = RangeSet::decode(ranges)
         {
             self.moved.is_asked |= *asks != 0;
+            self.forget_orphans(&ranges);
             self.drop_moved(ranges, now);
         }
+    }
+
+    fn forget_orphans(&self, saved: &RangeSet) {
+        let orphans = &mut lock(&self.process.snapshots.state).orphans;
+        saved.iter().for_each(|range| orphans.remove(range));
     }
 
     fn drop_moved(&mut self, ranges: RangeSet, now: Time) {

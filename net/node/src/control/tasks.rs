@@ -136,6 +136,7 @@ impl Control<'_> {
         self.keep_last_copies(topology, &outcome.complete);
         self.process.snapshots.note_ranges(
             &outcome.complete,
+            topology.replicas_wanted() == 0,
             fulmar_engine::Time(self.process.host.boot_ms()),
         );
         self.shared.set_cluster(topology.cluster());

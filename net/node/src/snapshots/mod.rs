@@ -72,6 +72,8 @@ pub(crate) struct State {
     pub(super) restored: Option<Restored>,
     /// The ranges of which the file has copies.
     pub(super) saved_ranges: RangeSet,
+    /// Those of them that had moved away before the node's start, and that no holder is known to have saved.
+    pub(super) orphans: RangeSet,
     /// The file that is being closed must be kept.
     pub(super) keeps_closing: bool,
     /// The id of a kept file whose mark could not be written, and when to try again.
@@ -158,6 +160,7 @@ impl Snapshots {
                 load,
                 restored: None,
                 saved_ranges: RangeSet::EMPTY,
+                orphans: RangeSet::EMPTY,
                 keeps_closing: false,
                 unmarked: None,
                 is_unused: false,
@@ -249,12 +252,13 @@ impl Snapshots {
     }
 
     /// Brings the next regular snapshot forward if the node has new ranges, since their former holders keep them until then.
-    pub(crate) fn note_ranges(&self, complete: &RangeSet, now: Time) {
+    /// If it `has_only_copies`, further moves don't put that off.
+    pub(crate) fn note_ranges(&self, complete: &RangeSet, has_only_copies: bool, now: Time) {
         let mut state = lock(&self.state);
         state.moved_at = complete
             .iter()
             .any(|range| !state.saved_ranges.contains(range))
-            .then_some(now);
+            .then(|| state.moved_at.filter(|_| has_only_copies).unwrap_or(now));
     }
 
     /// The seconds between snapshots; 0: there are no regular ones.

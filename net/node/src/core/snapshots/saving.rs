@@ -122,6 +122,12 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
         .snapshots
         .require()
         .map_err(|error| error.to_string())?;
+    if !std::mem::take(&mut state.orphans).is_empty() && state.replaceable.take().is_some() {
+        tracing::warn!(
+            "this node's snapshot has ranges that their new holders have yet to save. {}",
+            crate::snapshots::found::KEPT
+        );
+    }
     if Bug::OverwritesRefusedSnapshot.is_on() {
         state.replaceable = crate::snapshots::found::stored_id(config, &*process.host);
     }
