@@ -98,7 +98,7 @@ impl Generator<'_> {
             }
             "group" | "consumer" | "channel" => &["one", "two"],
             "count" | "length" | "flags" | "owner" | "version" | "slot" | "sequence" | "age"
-            | "range" => &["1", "2", "3", "20"],
+            | "range" | "epoch" => &["1", "2", "3", "20"],
             "offset" => &["0", "1", "2", "7", "30000"],
             "index" | "start" | "stop" | "integer" => &["0", "1", "2", "7", "-1", "-2"],
             "number" | "score" | "weight" => &["0", "1", "2", "-7", "1.5"],
