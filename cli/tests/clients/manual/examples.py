@@ -23,6 +23,7 @@ BEFORE = {
     "getting-started.md": {"-p 7001": "ready 127.0.0.1:70{0,1,2}1"},
     "back-up.md": {"SAVE": "ready 127.0.0.1:6379", "cluster stop": "three_nodes"},
     "cluster.md": {"cluster status": "ready 10.0.0.{1,2,3}:6379"},
+    "confirm.md": {"SHARE SET jobs": "three_nodes"},
     "layouts.md": {"cluster layout": "three_nodes"},
     "move-in.md": {"convert": "old_servers; three_nodes --layout whole --sentinel-port 26379"},
     "secure.md": {"openssl": "stop"},

@@ -408,12 +408,11 @@ def a_restart_does_not_overwrite_the_only_file_of_a_moved_range(context):
         old, new, cluster.count = cluster.nodes[0], cluster.make_node(), 2
         write(old, [("SET", "key", 1), ("SAVE",)])
         new.flags |= {"snapshot_dir": f"{new.directory}/snapshots", "bootstrap_expect": None}
-        new.start()
+        bring_back(cluster, new)
         shutil.rmtree(new.flags["snapshot_dir"])
         os.symlink("/dev/null", new.flags["snapshot_dir"])
-        cluster.wait_ready()
         cluster.wait_still(old)
         old.kill()
         bring_back(cluster, old)
         require(kept_file(old), "the file is gone, although the new holder can't save")
-        new.kill()
+        kill_at_once(old, new)
