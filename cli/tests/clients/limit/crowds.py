@@ -103,3 +103,15 @@ def a_message_for_all_evicts_little(context):
             message = encode("message", "all", text)
             require(all(link.makefile("rb").read(len(message)) == message for link in links), "a message is wrong")
         require(first.ok("DBSIZE") > keys_count * 2 / 3, f"{first.ok('DBSIZE')} of {keys_count} keys are left")
+
+
+@check(timeout=120, shards=(2,), only="fulmar", alone=True)
+def replies_from_another_core_are_bounded(context):
+    elements = ["v" * 1_000] * 50
+    with crowd(context, "allkeys-lru", 3_000) as (first, links):
+        first.ok("RPUSH", "list", *elements)
+        first.ok("CLIENT", "PAUSE", 1_000)
+        for link in links:
+            link.sendall(encode("LRANGE", "list", 0, -1))
+        reply = encode(*elements)
+        require(all(link.makefile("rb").read(len(reply)) == reply for link in links), "a reply is wrong")

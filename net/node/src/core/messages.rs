@@ -67,6 +67,15 @@ impl<B: Backend> Core<'_, B> {
 
     #[cold]
     pub(super) fn execute_returned(&mut self) {
+        self.execute_some_returned();
+        // By the next turn the first connections would have new commands, and the last ones could starve.
+        while self.dispatcher.has_paused_returned() && !self.dispatcher.memory.must_shed {
+            self.dispatcher.memory.prepare_writes();
+            self.execute_some_returned();
+        }
+    }
+
+    fn execute_some_returned(&mut self) {
         self.dispatcher.begin_slice();
         for settled in self.dispatcher.execute_returned() {
             match settled {

@@ -282,6 +282,10 @@ impl<'n> Dispatcher<'n> {
         if self.is_slice_over() {
             return false;
         }
+        if !batch.has_room_for_replies() {
+            batch.is_returned = true;
+            return false;
+        }
         if self.postpones(batch) {
             self.wait_for_replicas(ConnectionId::NOBODY);
             return false;

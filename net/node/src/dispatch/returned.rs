@@ -1,4 +1,4 @@
-//! Commands that have come back in a batch, behind one that is long or waits for a lock or the disk.
+//! Commands that have come back in a batch, behind one that is long or waits for a lock or the disk, or behind many long replies.
 //!
 //! In the batch they would all have waited, whoever sent them. Here this core executes them one by one, and each waits only for
 //! those of its own client.
@@ -18,7 +18,7 @@ use super::{CommandOrigin, Dispatcher, HeldReply, LongCommand};
 use crate::forward::forwards::{Destination, Target};
 use crate::host::ConnectionId;
 use crate::shards::contenders::Contender;
-use crate::shards::message::{Attempt, Batch, Request};
+use crate::shards::message::{Attempt, BATCH_BYTES_MAX, Batch, Request};
 use crate::shards::token::Tokens;
 use crate::wire::form::ReplyForm;
 use crate::wire::pending::Pending;
@@ -30,6 +30,8 @@ pub(super) struct Returned {
     commands: BTreeMap<ConnectionId, VecDeque<Command>>,
     /// Some core gets no batches.
     is_on: bool,
+    /// Of the replies that have yet to be delivered.
+    reply_bytes: usize,
     pub(super) need_turn: bool,
 }
 
@@ -106,13 +108,20 @@ impl<'n> Dispatcher<'n> {
         })
     }
 
+    /// Whether [`execute_returned`](Self::execute_returned) has stopped so that its replies can be delivered.
+    pub(crate) fn has_paused_returned(&self) -> bool {
+        self.returned.reply_bytes >= BATCH_BYTES_MAX
+    }
+
     /// Executes those that need not wait.
     pub(crate) fn execute_returned(&mut self) -> Vec<Settled> {
         let (mut commands, mut settled) = (std::mem::take(&mut self.returned.commands), Vec::new());
-        self.returned.need_turn = false;
+        (self.returned.need_turn, self.returned.reply_bytes) = (false, 0);
         commands.retain(|_, queue| {
             let (mut index, mut waiting) = (0, RangeSet::EMPTY);
-            while let Some(command) = queue.get_mut(index) {
+            while let Some(command) = queue.get_mut(index)
+                && !self.has_paused_returned()
+            {
                 if (index == 0 || !waiting.intersects(&command.ranges()))
                     && !self.contenders.is_waiting(command.contender)
                     && self.attempt_returned(command, &mut settled)
@@ -147,6 +156,7 @@ impl<'n> Dispatcher<'n> {
                 .any(|one| one.home.index() == home)
         });
         self.returned.commands = commands;
+        self.returned.need_turn |= self.returned.is_on && self.has_paused_returned();
         self.wait(Wake::Keys, ConnectionId::NOBODY);
         settled
     }
@@ -175,6 +185,7 @@ impl<'n> Dispatcher<'n> {
             self.returned.need_turn |= self.is_slice_over();
             return false;
         };
+        self.returned.reply_bytes += reply.bytes.len();
         match attempt {
             Attempt::Done => settled.push(Settled::Replied(HeldReply {
                 destination: command.destination(),

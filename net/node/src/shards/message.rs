@@ -27,6 +27,8 @@ use crate::wire::segment::Segment;
 pub(crate) const BATCHES_IN_FLIGHT_MAX: usize = 8;
 /// A batch with this many bytes of commands takes no more.
 pub(crate) const BATCH_BYTES_MAX: usize = 256 * 1_024;
+/// With this many bytes of replies it is returned, since they count as memory only at their connections.
+const REPLY_BYTES_MAX: usize = 1 << 20;
 
 const NOT_EXECUTED: usize = usize::MAX;
 
@@ -70,7 +72,7 @@ pub(crate) struct Batch {
     pub(crate) is_slow: bool,
     /// Its next command waits for a blocked client or a hand-over.
     pub(crate) waits_for_key: bool,
-    /// Its next command is long, or waits for a long one. So its sender has to execute the rest.
+    /// Its next command is long, waits for a long one, or has no room for its reply. So its sender has to execute the rest.
     pub(crate) is_returned: bool,
     /// The batches of one sender with the same number are returned from the first that is.
     pub(crate) series: u64,
@@ -159,6 +161,10 @@ impl Batch {
 
     pub(crate) fn is_full(&self) -> bool {
         self.bytes.len() >= BATCH_BYTES_MAX
+    }
+
+    pub(crate) fn has_room_for_replies(&self) -> bool {
+        self.replies.bytes.len() < REPLY_BYTES_MAX
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
