@@ -17,7 +17,7 @@ REFUSED = {
     "a MIN 1%": "needs a PREFIX or a DB", "a/b DB 1": "letters, digits", "a DB 1 MIN": "MIN takes a size", "a DB 1 MIN 101%": "MIN takes a size",
     "a PREFIX a:*": "without a *", "a DB 1 DB 1": "twice", "a DB 20": "out of range", "a DB 1 SIZE 1": "none of", "a DB 1 POLICY x": "one of",
     "a PREFIX shop:": "both have the prefix", "a DB 1 MIN 31%": "add up to 81%", "a DB 1 MIN 9% MAX 8%": "above its MAX", "a DB 1 MAX 30": "less than 1mb",
-    "a DB 1 POLICY noeviction": "needs a MIN or a MAX", "a DB 1 MIN 1% MAX 40% POLICY noeviction": "counts with its MAX", "default DB 1": "only MIN and MAX",
+    "a DB 1 POLICY noeviction": "needs a MIN or a MAX", "a DB 1 MIN 1% MAX 40% POLICY noeviction": "counts with its MAX", "default DB 1": "only MIN, MAX and CONFIRM",
 }
 
 
