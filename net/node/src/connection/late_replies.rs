@@ -43,6 +43,16 @@ impl Connection {
             );
             replies.append_shared(&shared);
         }
+        self.fill_by_copy(reply_id, replies, dispatcher)
+    }
+
+    /// The same without a buffer of its own for a long reply.
+    pub(crate) fn fill_by_copy(
+        &mut self,
+        reply_id: ReplyId,
+        mut replies: Replies,
+        dispatcher: &mut Dispatcher<'_>,
+    ) -> Progress {
         let values = replies.take_values(&(0..usize::MAX));
         if let Err(unwanted) = self.output.fill(reply_id, &replies.bytes, values) {
             dispatcher

@@ -8,7 +8,7 @@ use crate::forward::forwards::{Destination, Target};
 use crate::host::{Backend, ConnectionId};
 use crate::request::try_again;
 use crate::shards::message::Request;
-use crate::shards::message::{Answer, Batch, Message};
+use crate::shards::message::{Answer, Batch, Message, REPLY_BYTES_MAX};
 use crate::wire::replies::Replies;
 use crate::wire::segment::Segment;
 
@@ -80,11 +80,25 @@ impl<B: Backend> Core<'_, B> {
         for settled in self.dispatcher.execute_returned() {
             match settled {
                 Settled::Replied(held) if held.writes.is_empty() => {
-                    self.fill_late(held.destination, held.reply);
+                    self.fill_returned(held.destination, held.reply);
                 }
                 Settled::Replied(held) => self.dispatcher.held_replies.push(held),
                 Settled::NotOwned(request, args) => self.follow_keys(&request, &args.args()),
             }
+        }
+    }
+
+    /// Copies the reply, as from a batch, so that it can be [sent early](Self::send_early).
+    fn fill_returned(&mut self, destination: Destination, reply: Replies) {
+        match (
+            self.connections.get_mut(destination.connection),
+            destination.target,
+        ) {
+            (Some(connection), Target::Reply(id)) if reply.bytes.len() <= REPLY_BYTES_MAX => {
+                let progress = connection.fill_by_copy(id, reply, &mut self.dispatcher);
+                self.follow(destination.connection, progress);
+            }
+            _ => self.fill_late(destination, reply),
         }
     }
 

@@ -28,7 +28,7 @@ pub(crate) const BATCHES_IN_FLIGHT_MAX: usize = 8;
 /// A batch with this many bytes of commands takes no more.
 pub(crate) const BATCH_BYTES_MAX: usize = 256 * 1_024;
 /// With this many bytes of replies it is returned, since they count as memory only at their connections.
-const REPLY_BYTES_MAX: usize = 1 << 20;
+pub(crate) const REPLY_BYTES_MAX: usize = 1 << 20;
 
 const NOT_EXECUTED: usize = usize::MAX;
 
