@@ -65,7 +65,7 @@ pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> 
                 let shown = |(content, _): &(Content, _)| {
                     let (value, deadline) = content.get(name)?;
                     Some(format!(
-                        "{:.300} until {deadline:?}",
+                        "{:.300}... until {deadline:?}",
                         value
                             .as_deref()
                             .unwrap_or(b"a bad record")

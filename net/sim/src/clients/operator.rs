@@ -20,6 +20,7 @@ pub(crate) enum Order {
     Layout(Layout),
     CancelMoves,
     ResumeMoves,
+    SetMemory(usize, u64),
 }
 
 pub(super) async fn give(client: &mut Client, order: Order) -> Option<()> {
@@ -27,6 +28,10 @@ pub(super) async fn give(client: &mut Client, order: Order) -> Option<()> {
         Order::StopAll => return stop_all(client).await,
         Order::Drain(machine) => (machine, Port::Resp, "CLUSTER DRAIN"),
         Order::FailOver(machine) => (machine, Port::Replica, "CLUSTER FAILOVER"),
+        Order::SetMemory(machine, bytes) => {
+            let text = format!("CONFIG SET maxmemory {bytes}");
+            return send(client, machine, Port::Resp, &text).await.map(drop);
+        }
         Order::CancelMoves => (
             client.any_machine()?,
             Port::Resp,

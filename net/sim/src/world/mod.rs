@@ -147,6 +147,7 @@ impl World<'_> {
             self.spawn(Workload::LastReads, 0, 0);
         }
         self.await_clients()?;
+        self.add_lacking_memory()?;
         self.wait_for("replicas", |world| {
             replicas::compare(
                 &world.members(),
@@ -180,6 +181,22 @@ impl World<'_> {
                     .and_then(|()| Err("it keeps changing".to_owned())),
             }
         })
+    }
+
+    /// A small node may be full of keys that it must not evict. Once it gets the memory that it asks for, it must catch up.
+    fn add_lacking_memory(&mut self) -> Option<()> {
+        for machine in 0..REFERENCE {
+            if let Some(process) = &mut self.processes[machine]
+                && process.lacks_room_since.is_some()
+                && process.node.free_bytes() < FULL_BYTES
+            {
+                tracing::info!(machine, stats = ?process.node.stats().shards.engine, "gets more memory");
+                process.memory_bytes_max *= 2;
+                let order = Order::SetMemory(machine, process.memory_bytes_max);
+                self.spawn(Workload::Operator(order), 0, 0);
+            }
+        }
+        self.await_clients()
     }
 
     fn await_clients(&mut self) -> Option<()> {
