@@ -523,7 +523,7 @@ impl Connection {
 
     /// Closes the connection if its client's user was deleted. A transaction that has done so itself still gets its reply.
     pub(crate) fn renew_user(&mut self, dispatcher: &Dispatcher<'_>) {
-        let is_replying = self.output.pending_count() + self.output.passed_count() > 0;
+        let is_replying = self.output.awaits_replies();
         if (self.session.client_mut()).is_some_and(|client| {
             !(client.renew(dispatcher) || client.state.is_closing && is_replying)
         }) {
@@ -618,10 +618,9 @@ impl Connection {
 
     /// The last time that the client sent or read something, if the idle timeout applies to it.
     pub(crate) fn last_active(&self) -> Option<Time> {
-        self.session.last_active().filter(|_| {
-            self.output.pending_count() + self.output.passed_count() == 0
-                && !self.session.is_gathering()
-        })
+        self.session
+            .last_active()
+            .filter(|_| !self.output.awaits_replies() && !self.session.is_gathering())
     }
 
     /// Whether the client has not authenticated itself for this long.

@@ -214,7 +214,7 @@ impl InboundNodeSession {
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
         if let Some(drain) = &mut self.drain {
             if *drain == Drain::Begun
-                && context.output.pending_count() + context.output.passed_count() == 0
+                && !context.output.awaits_replies()
                 && !context.output.has_delayed()
             {
                 Encoder::new(context.output.writer()).goodbye(Goodbye::Drained);

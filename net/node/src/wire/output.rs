@@ -154,6 +154,11 @@ impl Output {
         (self.pending_count, self.passed_count) = (self.pending_count + 1, self.passed_count - 1);
     }
 
+    /// Whether a reply has yet to be filled in, passed or not.
+    pub(crate) fn awaits_replies(&self) -> bool {
+        self.pending_count + self.passed_count > 0
+    }
+
     pub(crate) fn passed_count(&self) -> usize {
         self.passed_count
     }
