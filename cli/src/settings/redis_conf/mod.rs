@@ -84,19 +84,29 @@ impl Translation {
             });
         }
         translation.shut_other_doors();
+        if translation.value_of("shares").is_some() {
+            translation.0.push(Line {
+                origin: "min-replicas-to-write".into(),
+                verdict: Verdict::Check(
+                    "CONFIRM replicas needs a cluster with replicas; a single server refuses it"
+                        .into(),
+                ),
+            });
+        }
         Some(translation)
+    }
+
+    fn value_of(&self, name: &str) -> Option<&str> {
+        self.0.iter().find_map(|line| match &line.verdict {
+            Verdict::Setting(key, value) if key == name => Some(value.as_str()),
+            _ => None,
+        })
     }
 
     /// By default Fulmar serves HTTP too, and takes port 0 for any free port.
     fn shut_other_doors(&mut self) {
-        let value_of = |name: &str| {
-            self.0.iter().find_map(|line| match &line.verdict {
-                Verdict::Setting(key, value) if key == name => Some(value.as_str()),
-                _ => None,
-            })
-        };
-        let has_no_port =
-            value_of("port") == Some("0") && matches!(value_of("tls_port"), None | Some("0"));
+        let has_no_port = self.value_of("port") == Some("0")
+            && matches!(self.value_of("tls_port"), None | Some("0"));
         let no_http = (
             "http_port",
             "0",
@@ -246,6 +256,7 @@ mod tests {
                 "min-replicas-to-write 1",
                 "shares = [\"default CONFIRM replicas\"]",
             ),
+            ("min-replicas-to-write 1", "min-replicas-to-write: CHECK"),
             ("SENTINEL monitor jobs 10.0.0.1 6379 2", "sentinel_names"),
         ] {
             assert!(translate(lines).contains(expected), "{}", translate(lines));
