@@ -81,14 +81,38 @@ def without_eviction_the_admitted_get_their_replies(context):
 
 
 @check(timeout=120, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)
-def too_many_waiting_commands_cost_connections_and_no_keys(context):
+def commands_without_room_to_wait_get_oom(context):
     for is_encrypted in (False, True):
         with crowd(context, "noeviction", 4_000, is_encrypted) as (first, links):
             keys_count = first.ok("DBSIZE")
             words = write(first, links, 6_000, pauses=True)
             context.note(f"{words}")
-            require(words[b"+OK"] + words[b"-OOM"] > 200 * PIPELINE, f"{words}")
+            require(set(words) <= {b"+OK", b"-OOM"}, f"{words}")
             require(first.ok("DBSIZE") >= keys_count, "keys are gone")
+
+
+@check(timeout=120, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)
+def workers_without_room_to_wait_get_oom(context):
+    queues = [f"queue:{number}" for number in range(40)]
+    with crowd(context, "noeviction", 4_000) as (_, links):
+        for link in links:
+            link.sendall(encode("BLPOP", *queues, 3))
+        words = collections.Counter(link.recv(200)[:4].strip() for link in links)
+        require(set(words) == {b"*-1", b"-OOM"} and words[b"*-1"] > 200, f"{words}")
+
+
+@check(timeout=120, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)
+def transactions_without_room_to_wait_are_aborted(context):
+    with crowd(context, "noeviction", 4_000) as (_, links):
+        for link in links:
+            link.sendall(encode("MULTI") + encode("SISMEMBER", "k", "v" * 9_000))
+        time.sleep(0.5)
+        outcomes = collections.Counter()
+        for link in links:
+            link.sendall(encode("EXEC"))
+            with link.makefile("rb") as replies:
+                outcomes[b" ".join(replies.readline()[:4].strip() for _ in range(3))] += 1
+        require(set(outcomes) == {b"+OK +QUE *1", b"+OK -OOM -EXE"}, f"{outcomes}")
 
 
 @check(timeout=120, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)

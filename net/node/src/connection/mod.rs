@@ -321,8 +321,12 @@ impl Connection {
             .filter(|_| self.service.is_for_clients() && !self.needs_input)
             .map_or(INPUT_BYTES_MAX, |bytes| INPUT_BYTES_MAX.min(bytes / 2))
             .max(self.session.needed_bytes());
-        let has_room =
-            self.unparsed_bytes() < bytes_max && !self.waits_for_memory || self.reader.writes_first;
+        let mut unparsed = self.unparsed_bytes();
+        // Behind a waiting command, a TLS record need not be completed.
+        if !self.needs_input && self.service.is_for_clients() && self.session.has_pending() {
+            unparsed += self.encryption.undecrypted_bytes();
+        }
+        let has_room = unparsed < bytes_max && !self.waits_for_memory || self.reader.writes_first;
         self.phase == Phase::Open && !self.has_remote_closed && has_room && self.moves_to.is_none()
     }
 

@@ -76,7 +76,7 @@ impl<B: Backend> Core<'_, B> {
         }
     }
 
-    /// The last resort if thousands of clients hold a little each, and nothing can be evicted for them.
+    /// The last resort if thousands of clients leave commands unfinished or replies unread, and nothing can be evicted for them.
     fn thin_crowd(&mut self) {
         if !self.dispatcher.memory.is_crowded() {
             return;
@@ -84,7 +84,8 @@ impl<B: Backend> Core<'_, B> {
         let mut holders: Vec<_> = (self.connections.ids().into_iter())
             .filter_map(|id| {
                 let connection = self.connections.get_mut(id)?;
-                let is_spared = connection.client_state()?.is_no_evict;
+                let client = connection.client_mut()?;
+                let is_spared = (client.state.is_no_evict, client.has_pending());
                 Some((is_spared, Reverse(connection.bytes_in_crowd()?), id))
             })
             .collect();

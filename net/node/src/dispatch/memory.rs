@@ -23,6 +23,8 @@ const INPUT_BYTES_MIN: usize = OVERDRAFT_BYTES_MAX / 4;
 const STEP_BYTES_MIN: usize = 512;
 /// Memory is tight when the buffers of a core's clients take this much.
 const TIGHT_BYTES: usize = OVERDRAFT_BYTES_MAX / 2;
+/// Commands that are kept for long leave this much of the fixed base to those that are arriving.
+const ARRIVING_BYTES_MIN: usize = 3 << 20;
 /// The most pages that are emptied in a turn for buffers that are filled already.
 const PAGES_PER_TURN: usize = 2;
 
@@ -200,6 +202,14 @@ impl<'n> Memory<'n> {
         let _ = self.process.budget.limit_overdraft(&mut ());
     }
 
+    /// Whether there is memory for another command that may wait for long. Otherwise it gets OOM, and its client can stay.
+    pub(crate) fn can_keep_command(&self) -> bool {
+        let budget = &self.process.budget;
+        !self.is_tight()
+            || budget.excess_bytes(ARRIVING_BYTES_MIN) == 0
+            || budget.can_cover_buffers()
+    }
+
     // --- shedding ---
 
     /// Whether the buffers take more than they may for long.
@@ -209,13 +219,13 @@ impl<'n> Memory<'n> {
 
     /// Whether the fixed base is used up, and this core's clients have a part in that.
     pub(crate) fn is_crowded(&self) -> bool {
-        self.is_tight() && self.process.budget.excess_bytes() > 0
+        self.is_tight() && self.process.budget.excess_bytes(0) > 0
     }
 
     /// How much has to be freed then, of the `held_bytes` of the clients that may be disconnected.
     pub(crate) fn bytes_to_shed(&self, held_bytes: usize) -> usize {
         self.limit_overdraft();
-        match self.process.budget.excess_bytes() {
+        match self.process.budget.excess_bytes(0) {
             0 => 0,
             excess => {
                 (excess + RETURNED_STEP_BYTES).min(held_bytes.saturating_sub(TIGHT_BYTES / 2))

@@ -88,6 +88,39 @@ impl<'c, 'n> Context<'c, 'n> {
         Ok(budget.admit(kind, bytes, charge, transit, self.tokens, now)?)
     }
 
+    /// Refuses a command of which nothing is executed, if it would wait for long without memory for that.
+    pub(super) fn limit_waiting(&self, attempt: Attempt) -> Attempt {
+        let Err(Halt::Wait(event)) = attempt else {
+            return attempt;
+        };
+        if self.dispatcher.memory.can_keep_command() {
+            return attempt;
+        }
+        let may_be_long = match event {
+            Event::Element
+            | Event::Lock
+            | Event::Tick
+            | Event::Rate
+            | Event::Replicas
+            | Event::Cluster => true,
+            Event::Shard => self.tokens.scripted_count() > 0,
+            Event::Reply => self.dispatcher.nodes().is_some(),
+            Event::Turn
+            | Event::Step
+            | Event::Fiber
+            | Event::Batch
+            | Event::Key
+            | Event::Disk
+            | Event::Holders
+            | Event::Memory => false,
+        };
+        if may_be_long {
+            Err(CommandError::OutOfMemory.into())
+        } else {
+            attempt
+        }
+    }
+
     /// Takes all of `shards`, or queues for them.
     pub(crate) fn take_patiently(&mut self, shards: &ShardMask) -> Result<(), Event> {
         self.dispatcher

@@ -48,6 +48,9 @@ impl Client {
         if self.arriving_bytes() > UNASKED_BYTES_MAX && !self.transaction.is_aborted() {
             self.make_room(request.argv.args.iter().map(|arg| arg.len()).sum(), context)?;
         }
+        if !context.dispatcher.memory.can_keep_command() {
+            return Err(CommandError::OutOfMemory.into());
+        }
         let placement = context.dispatcher.placement();
         (self.transaction).queue(request.spec, &request.argv, request.chains, placement)?;
         context.dispatcher.cleanups.free(request.chains);

@@ -266,12 +266,18 @@ impl Budget {
             && self.obtainable_bytes(self.limit()) >= bytes.cast_signed()
     }
 
-    /// What clients and buffers take beyond all that the base has for them.
-    pub fn excess_bytes(&self) -> usize {
+    /// Whether eviction can make room for all buffers.
+    pub fn can_cover_buffers(&self) -> bool {
+        self.obtainable_bytes(self.limit()) >= 0
+    }
+
+    /// What clients and buffers would take beyond all that the base has for them, if they grew by `more_bytes`.
+    pub fn excess_bytes(&self, more_bytes: usize) -> usize {
         let bytes_max = OVERDRAFT_BYTES_MAX
             + CLIENTS_BASE_BYTES_PER_SHARD * self.shards_count()
             + self.reserve_bytes() / 2;
-        (self.overdraft_bytes() + self.client_bytes().from_base).saturating_sub(bytes_max)
+        (self.overdraft_bytes() + self.client_bytes().from_base + more_bytes)
+            .saturating_sub(bytes_max)
     }
 
     /// What an incomplete command may hold without asking. This is less while buffers take much beyond the limit.

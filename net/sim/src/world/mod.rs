@@ -193,7 +193,7 @@ impl World<'_> {
                 tracing::info!(machine, stats = ?process.node.stats().shards.engine, "gets more memory");
                 process.memory_bytes_max *= 2;
                 let order = Order::SetMemory(machine, process.memory_bytes_max);
-                self.spawn(Workload::Operator(order), 0, 0);
+                self.order(order);
             }
         }
         self.await_clients()

@@ -186,6 +186,7 @@ impl Job for Blocked {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
+        let is_new = !self.has_waited;
         let attempt = match self.attempt_runs(client, form, context) {
             Err(Halt::Wait(Event::Cluster))
                 if (!self.has_waited || self.is_held_back) && context.now() >= self.refused_at =>
@@ -199,6 +200,7 @@ impl Job for Blocked {
             {
                 self.time_out(client, form, context)
             }
+            attempt if is_new && !self.is_sent() => context.limit_waiting(attempt),
             attempt => attempt,
         };
         if !matches!(attempt, Err(Halt::Wait(_))) {
@@ -265,7 +267,7 @@ impl Blocked {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        if (self.runs.iter()).any(|run| matches!(run.state, State::Sent(_))) {
+        if self.is_sent() {
             return Err(Event::Reply.into());
         }
         match (self.result.take(), client.registration.unblocking()) {
@@ -307,6 +309,11 @@ impl Blocked {
         self.is_held_back = false;
         self.begin_waiting(client, context);
         self.await_others(context)
+    }
+
+    /// Whether another node is attempting a run, and may pop for it.
+    fn is_sent(&self) -> bool {
+        (self.runs.iter()).any(|run| matches!(run.state, State::Sent(_)))
     }
 
     /// The runs that must be attempted: the position of each one's first key that may have something, and its index.
