@@ -23,8 +23,10 @@ const INPUT_BYTES_MIN: usize = OVERDRAFT_BYTES_MAX / 4;
 const STEP_BYTES_MIN: usize = 512;
 /// Memory is tight when the buffers of a core's clients take this much.
 const TIGHT_BYTES: usize = OVERDRAFT_BYTES_MAX / 2;
-/// Commands that are kept for long leave this much of the fixed base to those that are arriving.
-const ARRIVING_BYTES_MIN: usize = 3 << 20;
+/// Commands that may wait for long leave this much of the fixed base to all others.
+const BESIDE_LONG_WAITS_BYTES: usize = 3 << 20;
+/// Those that wait briefly leave this much to input and replies.
+const BESIDE_BRIEF_WAITS_BYTES: usize = 3 << 19;
 /// The most pages that are emptied in a turn for buffers that are filled already.
 const PAGES_PER_TURN: usize = 2;
 
@@ -202,11 +204,12 @@ impl<'n> Memory<'n> {
         let _ = self.process.budget.limit_overdraft(&mut ());
     }
 
-    /// Whether there is memory for another command that may wait for long. Otherwise it gets OOM, and its client can stay.
-    pub(crate) fn can_keep_command(&self) -> bool {
+    /// Whether there is memory for another command that waits. Otherwise it gets OOM, and its client can stay.
+    pub(crate) fn can_keep_command(&self, is_for_long: bool) -> bool {
+let spared = if is_for_long { BESIDE_LONG_WAITS_BYTES } else { BESIDE_BRIEF_WAITS_BYTES };
         let budget = &self.process.budget;
         !self.is_tight()
-            || budget.excess_bytes(ARRIVING_BYTES_MIN) == 0
+            || budget.excess_bytes(spared) == 0
             || budget.can_cover_buffers()
     }
 

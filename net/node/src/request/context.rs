@@ -88,36 +88,16 @@ impl<'c, 'n> Context<'c, 'n> {
         Ok(budget.admit(kind, bytes, charge, transit, self.tokens, now)?)
     }
 
-    /// Refuses a command of which nothing is executed, if it would wait for long without memory for that.
+    /// Refuses a command of which nothing is executed, if it would wait without memory for that.
     pub(super) fn limit_waiting(&self, attempt: Attempt) -> Attempt {
-        let Err(Halt::Wait(event)) = attempt else {
-            return attempt;
+        let is_for_long = match attempt {
+            Err(Halt::Wait(Event::Element | Event::Lock | Event::Tick | Event::Rate | Event::Replicas | Event::Cluster)) => true,
+            Err(Halt::Wait(Event::Shard | Event::Reply | Event::Batch | Event::Key | Event::Holders)) => false,
+            _ => return attempt,
         };
-        if self.dispatcher.memory.can_keep_command() {
-            return attempt;
-        }
-        let may_be_long = match event {
-            Event::Element
-            | Event::Lock
-            | Event::Tick
-            | Event::Rate
-            | Event::Replicas
-            | Event::Cluster => true,
-            Event::Shard => self.tokens.scripted_count() > 0,
-            Event::Reply => self.dispatcher.nodes().is_some(),
-            Event::Turn
-            | Event::Step
-            | Event::Fiber
-            | Event::Batch
-            | Event::Key
-            | Event::Disk
-            | Event::Holders
-            | Event::Memory => false,
-        };
-        if may_be_long {
-            Err(CommandError::OutOfMemory.into())
-        } else {
-            attempt
+        match self.dispatcher.memory.can_keep_command(is_for_long) {
+            true => attempt,
+            false => Err(CommandError::OutOfMemory.into()),
         }
     }
 
