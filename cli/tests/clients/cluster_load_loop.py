@@ -81,8 +81,6 @@ class _Request:
                                   + b"x" * loop.value_bytes)
         else:
             self.payload = encode("GET", key.name)
-        if is_waited:
-            self.payload += encode("WAIT", loop.replicas, int(TIMEOUT_SECONDS * 1000))
 
 
 class _Link:
@@ -113,6 +111,8 @@ class _Link:
         """Sends a request."""
         self.pending.append(request)
         self.unsent += request.payload
+        if request.is_waited:
+            self.unsent += encode("WAIT", self.loop.replicas, int(TIMEOUT_SECONDS * 1000))
         self.flush()
 
     def flush(self):
@@ -284,12 +284,7 @@ class _Loop:
             key.is_being_written = True
             key.sent += 1
             counter, is_waited = key.sent, self.random.random() < self.waited_share
-        address = self.target(key)
-        if is_waited and not self.plain:
-            # A write queued behind a WAIT that no replica can confirm would only be late.
-            link = self.links.get((address, True))
-            is_waited = link is None or not link.pending
-        self.forward(_Request(due, key, counter, is_waited, self), address)
+        self.forward(_Request(due, key, counter, is_waited, self), self.target(key))
 
     def target(self, key):
         """The address to send a request for `key` to."""
@@ -311,6 +306,9 @@ class _Loop:
                 idle.pop()
             (idle.pop() if idle else _Link(self, address)).send(request)
             return
+        # A write queued behind a WAIT that no replica can confirm would only be late.
+        waiting = self.links.get((address, True))
+        request.is_waited &= not (waiting and waiting.pending)
         name = (address, request.is_waited)
         link = self.links.get(name)
         if link is None or not link.is_open:

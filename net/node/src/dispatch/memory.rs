@@ -206,11 +206,13 @@ impl<'n> Memory<'n> {
 
     /// Whether there is memory for another command that waits. Otherwise it gets OOM, and its client can stay.
     pub(crate) fn can_keep_command(&self, is_for_long: bool) -> bool {
-let spared = if is_for_long { BESIDE_LONG_WAITS_BYTES } else { BESIDE_BRIEF_WAITS_BYTES };
+        let spared = if is_for_long {
+            BESIDE_LONG_WAITS_BYTES
+        } else {
+            BESIDE_BRIEF_WAITS_BYTES
+        };
         let budget = &self.process.budget;
-        !self.is_tight()
-            || budget.excess_bytes(spared) == 0
-            || budget.can_cover_buffers()
+        !self.is_tight() || budget.excess_bytes(spared) == 0 || budget.can_cover_buffers()
     }
 
     // --- shedding ---

@@ -91,8 +91,17 @@ impl<'c, 'n> Context<'c, 'n> {
     /// Refuses a command of which nothing is executed, if it would wait without memory for that.
     pub(super) fn limit_waiting(&self, attempt: Attempt) -> Attempt {
         let is_for_long = match attempt {
-            Err(Halt::Wait(Event::Element | Event::Lock | Event::Tick | Event::Rate | Event::Replicas | Event::Cluster)) => true,
-            Err(Halt::Wait(Event::Shard | Event::Reply | Event::Batch | Event::Key | Event::Holders)) => false,
+            Err(Halt::Wait(
+                Event::Element
+                | Event::Lock
+                | Event::Tick
+                | Event::Rate
+                | Event::Replicas
+                | Event::Cluster,
+            )) => true,
+            Err(Halt::Wait(
+                Event::Shard | Event::Reply | Event::Batch | Event::Key | Event::Holders,
+            )) => false,
             _ => return attempt,
         };
         match self.dispatcher.memory.can_keep_command(is_for_long) {
