@@ -38,8 +38,9 @@ pub const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const QUEUE_COMMANDS_MAX: usize = 1024 * 1024;
 /// Most keys that one client watches.
 pub const WATCHES_MAX: usize = 4_096;
-/// The most bytes of buffers that are kept after a transaction for the next one.
-const IDLE_BYTES_MAX: usize = 16 * 1024;
+/// A queue begins with this much room. It keeps none for the next, since thousands of clients may be idle.
+const USUAL_QUEUE_BYTES: usize = 256;
+const USUAL_ARGS_COUNT: usize = 16;
 
 /// What EXEC needs from the connection.
 pub trait Replay<Shards> {
@@ -395,7 +396,7 @@ impl Transaction {
     #[must_use]
     pub fn abort(&mut self) -> Vec<Option<StagedChain>> {
         self.is_aborted = self.is_open;
-        self.queue.clear();
+        self.queue = Queue::default();
         std::mem::take(&mut self.chains)
     }
 
@@ -467,7 +468,7 @@ impl Transaction {
 
     /// UNWATCH: forgets the watched keys. Inside MULTI it is queued like any command.
     pub fn unwatch(&mut self) -> Leftovers {
-        self.foreign.clear();
+        self.foreign = Vec::new();
         Leftovers {
             chains: Vec::new(),
             tokens: std::mem::take(&mut self.tokens),
@@ -717,7 +718,7 @@ impl Transaction {
         self.executed_count = 0;
         self.claim = None;
         self.has_shortage = false;
-        self.queue.clear();
+        self.queue = Queue::default();
     }
 }
 
@@ -763,6 +764,10 @@ impl Queue {
     }
 
     fn push(&mut self, spec: &'static CommandSpec, argv: &Argv<'_>) {
+        if self.commands.is_empty() {
+            self.bytes.reserve(USUAL_QUEUE_BYTES);
+            self.ends.reserve(USUAL_ARGS_COUNT);
+        }
         for arg in argv.args {
             self.bytes.extend_from_slice(arg);
             self.ends.push(self.bytes.len());
@@ -791,18 +796,6 @@ impl Queue {
             args.push(&self.bytes[start..end]);
             start = end;
         }
-    }
-
-    fn clear(&mut self) {
-        if self.bytes.capacity() + size_of_val(self.ends.as_slice()) > IDLE_BYTES_MAX {
-            *self = Self::default();
-            return;
-        }
-        self.bytes.clear();
-        self.ends.clear();
-        self.staged.clear();
-        self.commands.clear();
-        self.staged_bytes = 0;
     }
 }
 

@@ -139,3 +139,12 @@ def replies_from_another_core_are_bounded(context):
             link.sendall(encode("LRANGE", "list", 0, -1))
         reply = encode(*elements)
         require(all(link.makefile("rb").read(len(reply)) == reply for link in links), "a reply is wrong")
+
+
+@check(timeout=120, shards=(1,), only="fulmar", alone=True)
+def finished_transactions_leave_nothing_behind(context):
+    with crowd(context, "allkeys-lru", 5_000) as (_, links):
+        expected = b"+OK\r\n+QUEUED\r\n*1\r\n:0\r\n"
+        for link in links:
+            link.sendall(encode("MULTI") + encode("SISMEMBER", "k", "v" * 15_000) + encode("EXEC"))
+            require(link.makefile("rb").read(len(expected)) == expected, "a reply is wrong")
