@@ -17,7 +17,7 @@ is safe, or if WAIT confirmed all replicas and no more nodes failed afterwards t
 | reply     | everything | no error but those of docs/reference/differences.md                                             |
 
 A write whose outcome is unknown may be executed at any later time, or never. A SET may be executed twice before its
-reply.
+reply. A key whose copies were all away may be missed, and then come back with them.
 """
 
 import collections
@@ -78,6 +78,12 @@ class History:
         """Whether WAIT's guarantee covers `op`."""
         return op.copies >= self.replicas >= len({node for node, until in self.failures if until > op.epoch})
 
+    def may_be_away(self, op):
+        """Whether `op` is a miss after its key's primary has failed, and more nodes than there are replicas."""
+        earlier = [failure for failure in self.failures if failure.epoch <= op.epoch]
+        return (op.command == "GET" and op.value is None and len({node for node, _ in earlier}) > self.replicas
+                and any(self.primary(op.key, until - 1) in (node, None) for node, until in earlier))
+
     def findings(self):
         """The first violation of each key."""
         by_key = collections.defaultdict(list)
@@ -90,15 +96,17 @@ class History:
         yield from (Finding("reply", [op]) for op in ops if op.outcome == UNEXPECTED)
         safe = {op for op in ops if self.is_safe(op)}
         is_counter = any(op.command == "INCR" for op in ops)
-        yield from _of_counter(ops, safe) if is_counter else self._of_values(ops, safe)
+        # Such a miss is judged, but proves nothing about later reads.
+        proofs = {op for op in safe if not self.may_be_away(op)}
+        yield from _of_counter(ops, safe, proofs) if is_counter else self._of_values(ops, safe, proofs)
         last = [op for op in ops if op.is_last and op.outcome == OK]
         if len({op.value for op in last}) > 1 and all(op.ttl == math.inf for op in ops):
             yield Finding("disagree", last)
 
-    def _of_values(self, ops, safe):
+    def _of_values(self, ops, safe, proofs):
         writes = [Operation("DEL", ops[0].key, None, -math.inf, -math.inf, note="(the start)")]
         writes += [op for op in ops if op.command != "GET"]
-        certain = [op for op in reversed(ops) if op in safe or self.is_confirmed(op)]
+        certain = [op for op in reversed(ops) if op in proofs or self.is_confirmed(op)]
         for read in (op for op in ops if op.command == "GET" and op.outcome == OK):
             sources = [op for op in writes if op.start <= read.end and (
                 op.value == read.value or (read.value is None and op.start + op.ttl - self.ttl_slack <= read.end))]
@@ -117,7 +125,7 @@ class History:
                     yield Finding(rule, [source, newer, read])
 
 
-def _of_counter(ops, safe):
+def _of_counter(ops, safe, proofs):
     increments = [op for op in ops if op.command == "INCR"]
     zero = Operation("GET", ops[0].key, 0, -math.inf, -math.inf, note="(the start)")
     replies = {}
@@ -125,7 +133,7 @@ def _of_counter(ops, safe):
         if not str(op.value or 0).isdigit():
             yield Finding("invented", [op])
             return
-        earlier = [other for other in ops if other in safe and other.end < op.start] if op in safe else []
+        earlier = [other for other in ops if other in proofs and other.end < op.start] if op in safe else []
         for base in [*earlier[-1:], zero]:
             rise = int(op.value or 0) - int(base.value or 0)
             possible = [one for one in increments if one is not base and base.start <= one.latest
