@@ -173,7 +173,8 @@ def followed_under_load(context):
     count, rng = 1_000_000 if context.long else 3_000, random.Random(context.seed)
     for binary, right in itertools.product(referees(context) if context.long else [context.referee], ("+psync", "-psync")):
         generators = [Commands(context.seed), MoreCommands(context.seed)]
-        with peer(binary, tempfile.mkdtemp()) as source, context.serve(max_memory="1GiB") as server:
+        # The link is cut below, perhaps while the copy is megabytes behind.
+        with peer(binary, tempfile.mkdtemp(), "--repl-backlog-size", "256mb") as source, context.serve(max_memory="1GiB") as server:
             fill(source.link, count)
             source.link.ok("ACL", "SETUSER", "default", right)
 
