@@ -9,7 +9,7 @@ import time
 from certificates import Certificates
 from checks import check
 from harness import Skip, free_port, raise_nofile_limit, require, status_field
-from limit.long_values import fill
+from limit.long_values import SPIN, fill
 from resp import Connection, encode
 
 LIMIT = 48 << 20
@@ -81,7 +81,7 @@ def without_eviction_the_admitted_get_their_replies(context):
 
 
 @check(timeout=120, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)
-def commands_without_room_to_wait_get_oom(context):
+def paused_commands_stay_in_their_sockets(context):
     for is_encrypted in (False, True):
         with crowd(context, "noeviction", 4_000, is_encrypted) as (first, links):
             keys_count = first.ok("DBSIZE")
@@ -89,6 +89,18 @@ def commands_without_room_to_wait_get_oom(context):
             context.note(f"{words}")
             require(set(words) <= {b"+OK", b"-OOM"}, f"{words}")
             require(first.ok("DBSIZE") >= keys_count, "keys are gone")
+
+
+@check(timeout=120, shards=(2,), only="fulmar", alone=True)
+def commands_behind_a_script_are_all_executed(context):
+    keys = [f"missing:{number}" for number in range(400)]
+    with crowd(context, "noeviction", 4_000) as (first, links):
+        first.send(encode("EVAL", SPIN, 10, *range(10), 3))
+        request = encode("EXISTS", *keys)
+        for link in links:
+            link.sendall(request)
+        replies = collections.Counter(link.recv(200) for link in links)
+        require(set(replies) == {b":0\r\n"}, f"{replies}")
 
 
 @check(timeout=120, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)

@@ -143,12 +143,16 @@ impl Connection {
         (bytes > OUTPUT_BYTES_MAX && (is_stalled || is_growing && even_growing)).then_some(bytes)
     }
 
-    /// The memory of a client that may be disconnected because too many hold some. It must have all the replies to what was
-    /// executed, or have stopped reading them.
+    /// The memory of a client that may be disconnected because too many hold some: it has not finished a short command, or has
+    /// stopped reading. A long command gets OOM instead.
     pub(crate) fn bytes_in_crowd(&self) -> Option<usize> {
         let client = self.session.client()?;
         let is_answered = self.output.is_empty() && !self.is_sending();
-        let may_go = is_answered || self.reader.writes_first && !client.has_removed_last();
+        let is_awaited = self.needs_input
+            && !self.listed.as_held
+            && self.session.arriving_bytes() < UNASKED_BYTES_MAX;
+        let may_go =
+            is_answered && is_awaited || self.reader.writes_first && !client.has_removed_last();
         (may_go && self.accounted_bytes > 0).then_some(self.accounted_bytes)
     }
 

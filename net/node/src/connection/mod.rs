@@ -326,7 +326,8 @@ impl Connection {
         if !self.needs_input && self.service.is_for_clients() && self.session.has_pending() {
             unparsed += self.encryption.undecrypted_bytes();
         }
-        let has_room = unparsed < bytes_max && !self.waits_for_memory || self.reader.writes_first;
+        let has_room = unparsed < bytes_max && !self.waits_for_memory && !self.listed.as_held
+            || self.reader.writes_first;
         self.phase == Phase::Open && !self.has_remote_closed && has_room && self.moves_to.is_none()
     }
 

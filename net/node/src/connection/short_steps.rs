@@ -1,12 +1,15 @@
 //! While memory is tight, a client's input is received in short steps, and the rest stays in its socket.
 //!
-//! A command that a step has cut is completed at once. So thousands of clients hold little, unless their commands wait.
+//! A command that a step has cut is completed at once, so thousands of clients hold little.
 
 use std::io::IoSliceMut;
 
+use fulmar_shard::UNASKED_BYTES_MAX;
+
 use super::long_values::BYTES_AT_A_TIME;
-use super::{Connection, Progress, Receive};
+use super::{Connection, Phase, Progress, Receive};
 use crate::dispatch::Dispatcher;
+use crate::request::Stage;
 use crate::wire::pool::Pool;
 
 /// With longer steps, a client has enough memory for a cut command or TLS record.
@@ -22,7 +25,7 @@ impl Connection {
         pool: &mut Pool,
     ) -> (usize, Progress) {
         let (mut total, mut progress) = (0, Progress::Idle);
-        if step_bytes > STEP_BYTES_MAX || !self.service.is_for_clients() {
+        if !self.takes_short_steps(step_bytes) {
             return (total, progress);
         }
         let mut step = pool.take();
@@ -41,10 +44,30 @@ impl Connection {
         (total, progress)
     }
 
-    fn is_cut(&self, step_bytes: usize) -> bool {
-        self.needs_input
+    /// Whether a client's incomplete command takes a step or more. One that has to ask for memory does not count.
+    pub(crate) fn is_cut(&self, step_bytes: usize) -> bool {
+        let decoded =
+            Some(self.session.arriving_bytes()).filter(|&bytes| bytes < UNASKED_BYTES_MAX);
+        let undecoded = self.unparsed_bytes() + self.encryption.undecrypted_bytes();
+        self.takes_short_steps(step_bytes)
+            && self.needs_input
             && self.receive == Receive::Idle
             && self.wants_input(None)
-            && self.unparsed_bytes() + self.encryption.undecrypted_bytes() >= step_bytes
+            && undecoded + decoded.unwrap_or(0) >= step_bytes
+    }
+
+    fn takes_short_steps(&self, step_bytes: usize) -> bool {
+        step_bytes <= STEP_BYTES_MAX && self.service.is_for_clients()
+    }
+
+    /// Whether its command waits for something that ends without a client's help.
+    pub(crate) fn is_delayed(&self) -> bool {
+        self.phase == Phase::Open
+            && !self.needs_input
+            && !self.is_sending()
+            && self
+                .session
+                .client()
+                .is_some_and(|client| client.stage() != Some(Stage::Blocked))
     }
 }

@@ -47,4 +47,6 @@ pub(crate) struct Listed {
     pub(crate) as_ready: bool,
     pub(crate) as_sendable: bool,
     pub(crate) as_slow_reader: bool,
+    /// The rest of its command stays in its socket.
+    pub(crate) as_held: bool,
 }

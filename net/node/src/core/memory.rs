@@ -1,7 +1,5 @@
 //! Moves memory between shards, and disconnects the clients that hold too much.
 
-use std::cmp::Reverse;
-
 use fulmar_shard::Balancer;
 
 use super::Core;
@@ -76,32 +74,7 @@ impl<B: Backend> Core<'_, B> {
         }
     }
 
-    /// The last resort if thousands of clients leave commands unfinished or replies unread, and nothing can be evicted for them.
-    fn thin_crowd(&mut self) {
-        if !self.dispatcher.memory.is_crowded() {
-            return;
-        }
-        let mut holders: Vec<_> = (self.connections.ids().into_iter())
-            .filter_map(|id| {
-                let connection = self.connections.get_mut(id)?;
-                let client = connection.client_mut()?;
-                let is_spared = (client.state.is_no_evict, client.has_pending());
-                Some((is_spared, Reverse(connection.bytes_in_crowd()?), id))
-            })
-            .collect();
-        holders.sort_unstable();
-        let held_bytes = holders.iter().map(|(_, bytes, _)| bytes.0).sum();
-        let mut lacking = self.dispatcher.memory.bytes_to_shed(held_bytes);
-        for (_, Reverse(bytes), id) in holders {
-            if lacking == 0 {
-                break;
-            }
-            lacking = lacking.saturating_sub(bytes);
-            self.shed_client(id, bytes);
-        }
-    }
-
-    fn shed_client(&mut self, id: ConnectionId, bytes: usize) {
+    pub(super) fn shed_client(&mut self, id: ConnectionId, bytes: usize) {
         if let Some(connection) = self.connections.get_mut(id) {
             connection.shed(bytes);
         }

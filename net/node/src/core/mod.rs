@@ -10,6 +10,7 @@ mod cluster;
 mod connecting;
 mod connections;
 mod control;
+mod crowd;
 mod draining;
 mod expiry_pacer;
 mod flash;
@@ -129,6 +130,7 @@ pub struct Core<'n, B> {
     slow_readers: Vec<ConnectionId>,
     /// Connections whose receive ended because there was no free buffer.
     starved: Vec<ConnectionId>,
+    crowd: crowd::Crowd,
     /// Cores to wake.
     doorbells: Vec<u32>,
     /// Batches of other cores that wait for this core's token.
@@ -188,6 +190,7 @@ impl<'n, B: Backend> Core<'n, B> {
             sendable: Vec::new(),
             slow_readers: Vec::new(),
             starved: Vec::new(),
+            crowd: crowd::Crowd::default(),
             doorbells: Vec::new(),
             backlog: VecDeque::new(),
             expiry_pacer: ExpiryPacer::default(),
@@ -258,6 +261,7 @@ impl<'n, B: Backend> Core<'n, B> {
     /// Lends the core's shard to the others until its next turn, and says how long that can wait.
     pub fn pause(&mut self) -> Pause {
         let busy = !self.ready.is_empty()
+            || self.can_release_held()
             || self.pool.is_shrinking()
             || match self.control {
                 Some(_) => self.has_control_work(),
@@ -299,6 +303,7 @@ impl<'n, B: Backend> Core<'n, B> {
         self.handle_messages();
         self.dispatcher.begin_slice();
         self.serve_ready();
+        self.release_held();
         self.execute_batched();
         if self.handle.has_messages() {
             self.handle_messages();
@@ -432,9 +437,7 @@ impl<'n, B: Backend> Core<'n, B> {
             (Some(connection), _) if connection.may_receive_value() => {
                 connection.receive_value(&mut self.dispatcher, &mut self.pool)
             }
-            (Some(connection), Some(bytes)) => {
-                connection.complete_command(bytes, &mut self.dispatcher, &mut self.pool)
-            }
+            (Some(_), Some(bytes)) => self.complete_or_hold(id, bytes),
             _ => return Progress::Idle,
         };
         self.handle.counters.received_bytes.add(bytes_count as u64);

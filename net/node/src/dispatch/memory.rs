@@ -23,10 +23,10 @@ const INPUT_BYTES_MIN: usize = OVERDRAFT_BYTES_MAX / 4;
 const STEP_BYTES_MIN: usize = 512;
 /// Memory is tight when the buffers of a core's clients take this much.
 const TIGHT_BYTES: usize = OVERDRAFT_BYTES_MAX / 2;
-/// Commands that may wait for long leave this much of the fixed base to all others.
-const BESIDE_LONG_WAITS_BYTES: usize = 3 << 20;
-/// Those that wait briefly leave this much to input and replies.
-const BESIDE_BRIEF_WAITS_BYTES: usize = 3 << 19;
+/// With less of the fixed base left, long commands stay in their sockets while another waits.
+const HOLDING_BYTES: usize = 5 << 20;
+/// With less, commands that could wait without end are refused.
+const REFUSING_BYTES: usize = 3 << 20;
 /// The most pages that are emptied in a turn for buffers that are filled already.
 const PAGES_PER_TURN: usize = 2;
 
@@ -204,15 +204,21 @@ impl<'n> Memory<'n> {
         let _ = self.process.budget.limit_overdraft(&mut ());
     }
 
-    /// Whether there is memory for another command that waits. Otherwise it gets OOM, and its client can stay.
-    pub(crate) fn can_keep_command(&self, is_for_long: bool) -> bool {
-        let spared = if is_for_long {
-            BESIDE_LONG_WAITS_BYTES
-        } else {
-            BESIDE_BRIEF_WAITS_BYTES
-        };
+    /// Whether there is memory for a command that waits for an element, or for its EXEC.
+    #[inline]
+    pub(crate) fn can_keep_command(&self) -> bool {
+        !self.is_tight() || self.has_room(REFUSING_BYTES)
+    }
+
+    /// Whether there is memory for more commands that may have to wait a while.
+    pub(crate) fn can_take_commands(&self) -> bool {
+        !self.is_tight() || self.has_room(HOLDING_BYTES)
+    }
+
+    #[cold]
+    fn has_room(&self, bytes: usize) -> bool {
         let budget = &self.process.budget;
-        !self.is_tight() || budget.excess_bytes(spared) == 0 || budget.can_cover_buffers()
+        budget.excess_bytes(bytes) == 0 || budget.can_cover_buffers()
     }
 
     // --- shedding ---

@@ -88,28 +88,6 @@ impl<'c, 'n> Context<'c, 'n> {
         Ok(budget.admit(kind, bytes, charge, transit, self.tokens, now)?)
     }
 
-    /// Refuses a command of which nothing is executed, if it would wait without memory for that.
-    pub(super) fn limit_waiting(&self, attempt: Attempt) -> Attempt {
-        let is_for_long = match attempt {
-            Err(Halt::Wait(
-                Event::Element
-                | Event::Lock
-                | Event::Tick
-                | Event::Rate
-                | Event::Replicas
-                | Event::Cluster,
-            )) => true,
-            Err(Halt::Wait(
-                Event::Shard | Event::Reply | Event::Batch | Event::Key | Event::Holders,
-            )) => false,
-            _ => return attempt,
-        };
-        match self.dispatcher.memory.can_keep_command(is_for_long) {
-            true => attempt,
-            false => Err(CommandError::OutOfMemory.into()),
-        }
-    }
-
     /// Takes all of `shards`, or queues for them.
     pub(crate) fn take_patiently(&mut self, shards: &ShardMask) -> Result<(), Event> {
         self.dispatcher

@@ -48,7 +48,7 @@ impl Client {
         if self.arriving_bytes() > UNASKED_BYTES_MAX && !self.transaction.is_aborted() {
             self.make_room(request.argv.args.iter().map(|arg| arg.len()).sum(), context)?;
         }
-        if !context.dispatcher.memory.can_keep_command(true) {
+        if !context.dispatcher.memory.can_keep_command() {
             return Err(CommandError::OutOfMemory.into());
         }
         let placement = context.dispatcher.placement();

@@ -172,7 +172,7 @@ impl Client {
         request: &mut Request<'_, '_>,
         context: &mut Context<'_, '_>,
     ) -> Result<(), Event> {
-        match context.limit_waiting(attempt) {
+        match attempt {
             Ok(()) => {}
             Err(Halt::Refuse(error)) => self.refuse(
                 Some(request.spec),

@@ -113,6 +113,14 @@ impl Client {
         {
             return Ok(false);
         }
+        // Even its first attempt may have to wait, for a shard or another node.
+        if !context.dispatcher.memory.can_keep_command()
+            && !args[blocking.keys.clone()]
+                .iter()
+                .any(|key| exists(key, self.state.database, context) == Some(true))
+        {
+            return Err(CommandError::OutOfMemory.into());
+        }
         // The clock is rounded down, and a timeout must not come early.
         let deadline = (blocking.timeout_ms).map_or(u64::MAX, |ms| context.now().0 + ms + 1);
         let blocked = Blocked {
@@ -148,19 +156,15 @@ impl Client {
     }
 }
 
+/// Whether this node has a key; `None` if its shard is busy.
 #[cold]
-fn may_exist(key: &[u8], database: Database, context: &mut Context<'_, '_>) -> bool {
-    let ((shard, key), now) = (
-        context.dispatcher.placement().place(key),
-        context.dispatcher.now(),
-    );
-    !context.tokens.try_take(shard)
-        || context
-            .tokens
-            .shard(shard)
-            .cache()
-            .peek(&key.in_database(database), now.time)
-            .is_some()
+fn exists(key: &[u8], database: Database, context: &mut Context<'_, '_>) -> Option<bool> {
+    let (shard, key) = context.dispatcher.placement().place(key);
+    let (key, now) = (key.in_database(database), context.dispatcher.now().time);
+    let tokens = &mut *context.tokens;
+    tokens
+        .try_take(shard)
+        .then(|| tokens.shard(shard).cache().peek(&key, now).is_some())
 }
 
 /// What follows the word, if a reply says that its command has found nothing.
@@ -200,7 +204,11 @@ impl Job for Blocked {
             {
                 self.time_out(client, form, context)
             }
-            attempt if is_new && !self.is_sent() => context.limit_waiting(attempt),
+            Err(Halt::Wait(Event::Element))
+                if is_new && !context.dispatcher.memory.can_keep_command() =>
+            {
+                Err(CommandError::OutOfMemory.into())
+            }
             attempt => attempt,
         };
         if !matches!(attempt, Err(Halt::Wait(_))) {
@@ -267,7 +275,7 @@ impl Blocked {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        if self.is_sent() {
+        if (self.runs.iter()).any(|run| matches!(run.state, State::Sent(_))) {
             return Err(Event::Reply.into());
         }
         match (self.result.take(), client.registration.unblocking()) {
@@ -297,9 +305,9 @@ impl Blocked {
                 Err(Halt::Wait(Event::Replicas)) => {
                     let (args, keys) = (self.args.args(), &self.runs[index].keys);
                     self.is_held_back = self.due_runs().count() > 1
-                        || keys
-                            .iter()
-                            .any(|&at| may_exist(args[at], client.state.database, context));
+                        || keys.iter().any(|&at| {
+                            exists(args[at], client.state.database, context) != Some(false)
+                        });
                     self.begin_waiting(client, context);
                     return Err(Event::Replicas.into());
                 }
@@ -309,11 +317,6 @@ impl Blocked {
         self.is_held_back = false;
         self.begin_waiting(client, context);
         self.await_others(context)
-    }
-
-    /// Whether another node is attempting a run, and may pop for it.
-    fn is_sent(&self) -> bool {
-        (self.runs.iter()).any(|run| matches!(run.state, State::Sent(_)))
     }
 
     /// The runs that must be attempted: the position of each one's first key that may have something, and its index.
