@@ -160,3 +160,26 @@ def finished_transactions_leave_nothing_behind(context):
         for link in links:
             link.sendall(encode("MULTI") + encode("SISMEMBER", "k", "v" * 15_000) + encode("EXEC"))
             require(link.makefile("rb").read(len(expected)) == expected, "a reply is wrong")
+
+
+@check(timeout=120, shards=(1,), only="fulmar", alone=True)
+def held_clients_are_not_idle(context):
+    with crowd(context, "noeviction", 1_800) as (first, links):
+        first.ok("CLIENT", "PAUSE", 6_000, "WRITE")
+        for link in links:
+            link.sendall(encode("SREM", "k", "v" * 9_000))
+        first.ok("CONFIG", "SET", "timeout", 3)
+        require({link.recv(200) for link in links} == {b":0\r\n"}, "a client was disconnected")
+
+
+@check(timeout=120, shards=(1,), only="fulmar", alone=True)
+def a_slow_user_holds_others_for_one_command(context):
+    request = encode("SISMEMBER", "k", "v" * 3_000)
+    with crowd(context, "noeviction", 1_800) as (first, (slow, other, *workers)):
+        for link in workers:
+            link.sendall(encode("BLPOP", *range(40), 0))
+        first.ok("ACL", "SETUSER", "slow", "on", "nopass", "~*", "+@all", "commands-per-second=5")
+        slow.sendall(encode("AUTH", "slow", "any") + request * 10 + encode("EXISTS", "k") * 1_000)
+        require(slow.makefile("rb").read(5 + 4 * 12).endswith(b":0\r\n"), "it was not served")
+        other.sendall(request)
+        require(other.recv(200) == b":0\r\n", "the reply is wrong")

@@ -60,14 +60,22 @@ impl Connection {
         step_bytes <= STEP_BYTES_MAX && self.service.is_for_clients()
     }
 
-    /// Whether its command waits for something that ends without a client's help.
-    pub(crate) fn is_delayed(&self) -> bool {
-        self.phase == Phase::Open
-            && !self.needs_input
-            && !self.is_sending()
-            && self
-                .session
-                .client()
-                .is_some_and(|client| client.stage() != Some(Stage::Blocked))
+    /// Stops reading its cut command. False for a TLS handshake, which has its own deadline.
+    pub(crate) fn hold(&mut self) -> bool {
+        self.listed.as_held = self.encryption.is_quiet();
+        self.listed.as_held
+    }
+
+    /// The number of its command's wait, if that ends without a client's help.
+    pub(crate) fn delay(&self) -> Option<u16> {
+        let client = self.session.client()?;
+        let waits = self.phase == Phase::Open && !self.needs_input && !self.is_sending();
+        (waits && client.stage() != Some(Stage::Blocked)).then_some(client.wait_number)
+    }
+
+    /// Whether that wait goes on, or that of commands which came in the same TLS record.
+    pub(crate) fn is_delayed_since(&self, wait_number: u16, step_bytes: usize) -> bool {
+        self.delay()
+            .is_some_and(|number| number == wait_number || self.unparsed_bytes() >= 2 * step_bytes)
     }
 }

@@ -17,8 +17,15 @@ const RELEASES_PER_TURN: usize = 32;
 pub(super) struct Crowd {
     /// The clients whose commands stay in their sockets, oldest first.
     held: VecDeque<ConnectionId>,
-    /// The last client that was let in, and then had to wait.
-    last_delayed: Option<ConnectionId>,
+    last_delayed: Option<Delayed>,
+}
+
+/// A command that was let in, and then had to wait.
+#[derive(Clone, Copy)]
+struct Delayed {
+    id: ConnectionId,
+    wait_number: u16,
+    step_bytes: usize,
 }
 
 impl<B: Backend> Core<'_, B> {
@@ -28,28 +35,32 @@ impl<B: Backend> Core<'_, B> {
         id: ConnectionId,
         step_bytes: usize,
     ) -> (usize, Progress) {
-        let must_hold = self.must_hold();
+        let is_next = self.crowd.held.front().is_none_or(|&first| first == id);
+        let must_hold = !is_next || self.must_hold();
         let Some(connection) = self.connections.get_mut(id) else {
             return (0, Progress::Idle);
         };
         let is_cut = connection.is_cut(step_bytes);
-        if is_cut && must_hold {
-            connection.listed.as_held = true;
+        if is_cut && must_hold && connection.hold() {
             self.crowd.held.push_back(id);
         }
         let read = connection.complete_command(step_bytes, &mut self.dispatcher, &mut self.pool);
-        if is_cut && connection.is_delayed() {
-            self.crowd.last_delayed = Some(id);
+        if is_cut && let Some(wait_number) = connection.delay() {
+            self.crowd.last_delayed = Some(Delayed {
+                id,
+                wait_number,
+                step_bytes,
+            });
         }
         read
     }
 
     fn must_hold(&mut self) -> bool {
-        let last = self
-            .crowd
-            .last_delayed
-            .and_then(|id| self.connections.get_mut(id));
-        last.is_some_and(|one| one.is_delayed()) && !self.dispatcher.memory.can_take_commands()
+        self.crowd.last_delayed = self.crowd.last_delayed.filter(|last| {
+            let connection = self.connections.get_mut(last.id);
+            connection.is_some_and(|one| one.is_delayed_since(last.wait_number, last.step_bytes))
+        });
+        self.crowd.last_delayed.is_some() && !self.dispatcher.memory.can_take_commands()
     }
 
     #[inline]
@@ -63,13 +74,13 @@ impl<B: Backend> Core<'_, B> {
             if !self.can_release_held() {
                 break;
             }
-            if let Some(id) = self.crowd.held.pop_front()
-                && let Some(connection) = self.connections.get_mut(id)
-            {
+            let id = self.crowd.held[0];
+            if let Some(connection) = self.connections.get_mut(id) {
                 connection.listed.as_held = false;
                 let progress = self.receive_rest(id);
                 self.follow(id, progress);
             }
+            self.crowd.held.pop_front();
         }
     }
 

@@ -118,6 +118,7 @@ impl<B: Backend> Core<'_, B> {
         for id in ids {
             let connection = self.connections.get_mut(id);
             if let Some(connection) = connection
+                && !connection.listed.as_held
                 && (connection.is_handshake_late(&self.dispatcher)
                     || connection.is_unproven_for(UNPROVEN_MS_MAX, now)
                     || connection

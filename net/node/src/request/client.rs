@@ -108,6 +108,8 @@ pub(crate) struct Client {
     pub(crate) reads_at_once: bool,
     /// How often its present command was [split](super::jobs::split) or has used copies, and was aborted.
     pub(crate) aborts_count: u8,
+    /// Changes whenever a request ends that has had to wait.
+    pub(crate) wait_number: u16,
     pub(super) hot_order: HotOrder,
     /// Set while a command is executed that may wait for an element.
     pub(crate) waiter: Option<Arc<Waiter>>,
@@ -188,6 +190,7 @@ impl Client {
             needs_primary: false,
             reads_at_once: false,
             aborts_count: 0,
+            wait_number: 0,
             hot_order: HotOrder::default(),
             waiter: None,
             resolved: Box::default(),

@@ -210,6 +210,7 @@ impl Client {
     fn finish(&mut self, context: &mut Context<'_, '_>) {
         if self.waiting.is_none() {
             (self.reads_at_once, self.aborts_count) = (false, 0);
+            self.wait_number = self.wait_number.wrapping_add(1);
             self.state
                 .write_id
                 .take_if(|_| self.state.last_command != Some(CommandId::WRITEID));

@@ -203,7 +203,8 @@ impl Job for Splitting {
     }
 
     fn heap_bytes(&self) -> usize {
-        self.split.heap_bytes()
+        // Its vectors have grown by doubling, and its parts keep two indices for each command.
+        2 * self.split.heap_bytes()
     }
 
     fn stage(&self) -> Stage {
