@@ -22,6 +22,9 @@ pub(super) struct CoreWatch {
     checked_at: Time,
     /// Since when this thread has run without a break. A stall of the whole process is no core's fault.
     running_since: Time,
+    /// The cores' counts at the last check. Times would not do, since a core's clock stands still during a turn.
+    backlogs: u64,
+    hold_backs: u64,
     /// The last checks at which commands were waiting for a core, and for a core or for replicas.
     backlog_at: Option<Time>,
     waiting_at: Option<Time>,
@@ -53,10 +56,10 @@ impl Control<'_> {
         let starts = cores.iter().map(|core| Time(core.counters.turn_at.get()));
         let (start, core) = starts.zip(0..).min().expect("a node has a core");
         let turn_ms = now.ms_since(start.max(watch.running_since));
-        let has_backlog = (cores.iter()).any(|core| core.counters.backlog_at.get() >= last_check.0);
-        let holds_back = cores
-            .iter()
-            .any(|core| core.counters.held_back_at.get() >= last_check.0);
+        let backlogs = self.process.total(|counters| &counters.backlogs);
+        let has_backlog = std::mem::replace(&mut watch.backlogs, backlogs) != backlogs;
+        let hold_backs = self.process.total(|counters| &counters.hold_backs);
+        let holds_back = std::mem::replace(&mut watch.hold_backs, hold_backs) != hold_backs;
         let recurs = |last: &mut Option<Time>| {
             last.replace(now)
                 .is_some_and(|at| now.ms_since(at) < 2 * LONG_TURN_MS)

@@ -150,7 +150,7 @@ impl Dispatcher<'_> {
 
     /// Tells the control thread that writes are waiting for replicas.
     pub(crate) fn report_held_back(&self) {
-        self.counters().held_back_at.set(self.now().time.0);
+        self.counters().hold_backs.add(1);
     }
 
     /// Has a connection served again in a moment.

@@ -40,6 +40,6 @@ impl Dispatcher<'_> {
 
     /// Tells the control thread that commands are waiting for this core.
     pub(crate) fn report_backlog(&self) {
-        self.counters().backlog_at.set(self.now().time.0);
+        self.counters().backlogs.add(1);
     }
 }

@@ -21,13 +21,14 @@ pub(crate) struct Counters {
     pub(crate) commands_by_message: Counter,
     pub(crate) doorbells: Counter,
     pub(crate) turns: Counter,
-    /// When its last turn began, and when commands last had to wait for it.
+    /// When its last turn began.
     pub(crate) turn_at: Counter,
-    pub(crate) backlog_at: Counter,
+    /// How often commands have had to wait for it.
+    pub(crate) backlogs: Counter,
     /// Its long commands and scripts that have not ended.
     pub(crate) long_commands: Counter,
-    /// When writes last had to wait for replicas.
-    pub(crate) held_back_at: Counter,
+    /// How often writes have had to wait for replicas.
+    pub(crate) hold_backs: Counter,
     /// A gauge of the control thread: 1 while it runs late, or members answer late.
     pub(crate) has_late_heartbeats: Counter,
     /// A gauge: 1 while its replicas lack values for which there is no memory.
