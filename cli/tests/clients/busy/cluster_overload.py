@@ -11,7 +11,7 @@ import time
 
 from checks import check
 from cluster import Cluster
-from harness import require
+from harness import require, wait_until
 from resp import Closed, ErrorReply, encode
 
 WINDOW_SECONDS = 0.25
@@ -122,3 +122,19 @@ def overloaded_then_drained(context):
         require(cluster.nodes[1].server.wait(150) == 0, "the drain has failed")
         context.note(f"drained in {time.monotonic() - started:.1f} s; {[one.faults for one in writers if one.faults]}")
         require(not times_of_lost(cluster, writers), "confirmed writes are lost")
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def a_script_keeps_its_turn_while_replicas_lag(context):
+    """It needs a key that long reads lock by turns, and a stream of writes often holds it back."""
+    with Cluster(context, 2, max_memory="1GiB", max_replica_lag_ms=10) as cluster, cluster.nodes[0].connect(60) as link:
+        owner, tag = cluster.nodes[0], "{" + cluster.key_of(cluster.nodes[0]) + "}"
+        for first in range(0, 100_000, 5_000):
+            link.ok("SADD", tag + "set", *range(first, first + 5_000))
+        readers = [Writer(owner, tag + name, 2, lambda _: ("SORT_RO", tag + "set", "LIMIT", 0, 1), "EXISTS", 0) for name in "abc"]
+        writer = Writer(owner, tag + "d", 50, lambda key: ("SADD", key, *range(500)), "SCARD", 500)
+        script = Writer(owner, tag + "e", 1, lambda key: ("EVAL", "redis.call('sadd', KEYS[1], 1)", 2, key, tag + "set"), "SCARD", 1)
+        wait_until(lambda: min(one.count for one in readers) >= 24, 100, "the reads go on")
+        context.note(f"{script.count} scripts beside {[one.count for one in readers]} reads")
+        require(script.count >= 12, "the script starves")
+        require(not times_of_lost(cluster, [*readers, writer, script]), "confirmed writes are lost")

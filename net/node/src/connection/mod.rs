@@ -253,6 +253,9 @@ impl Connection {
         }
         if self.is_slow && dispatcher.is_resting() {
             dispatcher.wait_for_replicas(self.id);
+            dispatcher
+                .contenders
+                .keep_place(Contender::Connection(self.id));
             return Served {
                 consumed: 0,
                 stop: Stop::Wait,

@@ -19,6 +19,7 @@ impl Client {
     ) -> Attempt {
         if context.dispatcher.nodes().is_some() && self.is_held_back(request, context) {
             context.dispatcher.report_held_back();
+            context.dispatcher.contenders.keep_place(context.contender);
             return Err(Event::Replicas.into());
         }
         let start = (

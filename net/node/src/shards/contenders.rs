@@ -112,6 +112,21 @@ impl<'n> Contenders<'n> {
         self.stand(ticket, shards, Standing::Parked { is_aside });
     }
 
+    /// One that was called after long commands must now wait for replicas. With a new ticket each time, it might never be the oldest.
+    #[cold]
+    pub(crate) fn keep_place(&self, contender: Contender) {
+        let is_kept = |place: &&Place| {
+            place.stage == Stage::Called && (place.may_hold_long || place.unlocks_count.is_some())
+        };
+        let shards = (self.places.borrow().range(ids_of(contender)))
+            .map(|(_, place)| place)
+            .find(is_kept)
+            .map(|place| place.shards);
+        if let Some(shards) = shards {
+            self.park(contender, &shards, true);
+        }
+    }
+
     /// Whether one that may hold or lock its shards for long is the oldest in their queues. If not, it waits until it is.
     pub(crate) fn admit_long(&self, contender: Contender, shards: &ShardMask) -> bool {
         self.note_unserved(contender, shards);
