@@ -50,7 +50,8 @@ def end_although_their_clients_are_killed(context):
         link.send(b"".join(encode(*command) for command in queue))
         hearing.reply()
         other.ok("CLIENT", "KILL", "ID", own_id)
-        other.ok("SCRIPT", "KILL")
+        # Another core can see the script only once its first time slice is over.
+        wait_until(lambda: other.call("SCRIPT", "KILL") == b"OK", 10, "the script is killed")
         other.ok("SELECT", 1)
         require(other.ok("GET", "k") == b"v", "the rest was not executed")
         wait_until(lambda: other.ok("PUBLISH", "news", 1) == 0 and b"tracking_clients:0" in other.ok("INFO", "clients"), 10, "nothing of it is left")
