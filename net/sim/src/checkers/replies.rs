@@ -151,7 +151,9 @@ pub(crate) fn check_errors(
                 )
                 || excuse(
                     Excuse::RefusedRepeat,
-                    traits.stores && timeline.has_failed_over(case) && timeline.was_full(case),
+                    timeline.has_failed_over(case)
+                        && (traits.stores && timeline.was_full(case)
+                            || timeline.had_long_script(case)),
                 )
                 || excuse(
                     Excuse::PartialWrite,
