@@ -1,8 +1,9 @@
 //! When the writes have stopped, all copies of a range become equal.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
-use fulmar_cluster::Range;
+use fulmar_cluster::{NodeId, Range};
 use fulmar_engine::{Collection, Database, Item, Time};
 
 use super::timeline::Timeline;
@@ -15,8 +16,17 @@ const DEADLINE_GAP_MS_MAX: u64 = 30_000;
 /// By database and key: the value unless its record on flash is bad, and its deadline in the time of the run.
 type Content = BTreeMap<(u8, Vec<u8>), (Option<Vec<u8>>, Option<u64>)>;
 
+/// The nodes that were read for the next comparison. While all of them save snapshots, their shards are never free at once.
+#[derive(Default)]
+pub(crate) struct ReadNodes(BTreeMap<NodeId, Content>);
+
 /// Says where they still differ.
-pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> Result<(), String> {
+pub(crate) fn compare(
+    processes: &[&Process],
+    read: &mut ReadNodes,
+    timeline: &Timeline,
+    now: u64,
+) -> Result<(), String> {
     let may_be_missing = |key: &[u8]| {
         let case = &Case::of_key(&String::from_utf8_lossy(key), 0..now);
         timeline.excuse(Excuse::Evicted, case, timeline.was_evicted_at(case, true))
@@ -29,15 +39,18 @@ pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> 
             timeline.setup.snapshot_ms.is_some() && timeline.was_clock_set(case),
         )
     };
-    let mut contents = BTreeMap::new();
+    let mut views = Vec::new();
     for process in processes {
         if let Some(view) = process.node.cluster() {
-            contents.insert(
-                view.own(),
-                (content(process).ok_or("a shard is in use")?, view),
-            );
+            if let Entry::Vacant(place) = read.0.entry(view.own()) {
+                place.insert(content(process).ok_or("a shard is in use")?);
+            }
+            views.push(view);
         }
     }
+    let contents: BTreeMap<_, _> = (views.into_iter())
+        .filter_map(|view| Some((view.own(), (read.0.remove(&view.own())?, view))))
+        .collect();
     for (node, (content, view)) in &contents {
         for (name @ (database, key), (value, deadline)) in content {
             let is_close = |other: Option<u64>| match deadline.zip(other) {

@@ -9,6 +9,7 @@ mod flash;
 mod inspection;
 mod process;
 
+use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -148,9 +149,11 @@ impl World<'_> {
         }
         self.await_clients()?;
         self.add_lacking_memory()?;
+        let read = RefCell::default();
         self.wait_for("replicas", |world| {
             replicas::compare(
                 &world.members(),
+                &mut read.borrow_mut(),
                 &world.scene.checkers().timeline,
                 kernel.now(),
             )
