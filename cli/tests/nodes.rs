@@ -6,6 +6,8 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -160,9 +162,10 @@ impl Drop for Node {
 
 /// A free RESP port for which the node's other ports are free too.
 pub(crate) fn free_port() -> u16 {
-    let mut next = RandomState::new().hash_one(0);
+    // Shared by all tests, since a port stays free until its node has started.
+    static NEXT: LazyLock<AtomicU64> = LazyLock::new(|| RandomState::new().hash_one(0).into());
     loop {
-        next = next.wrapping_add(4);
+        let next = NEXT.fetch_add(4, Ordering::Relaxed);
         // Below the kernel's ephemeral port range.
         let port = 10_000 + u16::try_from(next % 10_000).expect("below 10,000") / 4 * 4;
         let cluster = cluster_port(port);
