@@ -136,8 +136,18 @@ impl Learner {
         let mut state = self.state();
         if let Some((idle, all)) = state.deferred_ticks {
             let has_work = state.learning.is_some() || state.reports.iter().any(|one| one.has_pass);
-            state.deferred_ticks = (idle < DEFERRED_TICKS.0 && all < DEFERRED_TICKS.1)
-                .then_some((if has_work { 0 } else { idle + 1 }, all + 1));
+            // A shard whose core is delayed may still have all its work to do.
+            let is_round_over = state.reports.iter().all(|one| one.is_new);
+            if is_round_over {
+                state.reports.iter_mut().for_each(|one| one.is_new = false);
+            }
+            let idle = if has_work {
+                0
+            } else {
+                idle + u32::from(is_round_over)
+            };
+            state.deferred_ticks =
+                (idle <= DEFERRED_TICKS.0 && all < DEFERRED_TICKS.1).then_some((idle, all + 1));
         }
         self.budget.set_deferring(state.deferred_ticks.is_some());
     }

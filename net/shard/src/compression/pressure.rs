@@ -34,6 +34,8 @@ pub(super) struct Report {
     pub(super) values: u64,
     tables: u64,
     pub(super) has_pass: bool,
+    /// The learner's tick has not counted it yet.
+    pub(super) is_new: bool,
     /// What a large write needs in one piece. It counts as used.
     pub(super) expected: Option<(ShareId, usize)>,
     /// The memory and the traffic of each share.
@@ -50,6 +52,7 @@ impl Report {
             values: stats.value_bytes,
             tables: stats.compression_bytes,
             has_pass: cache.owed_effort() == Some(Effort::Fast) || cache.has_strays(),
+            is_new: true,
             expected: None,
             shares: Default::default(),
         };

@@ -11,6 +11,7 @@ use crate::{Budget, Now, Random, Shard, ShardIndex};
 
 struct Rig {
     shard: Shard,
+    budget: Arc<Budget>,
     learner: Arc<Learner>,
     now: Now,
 }
@@ -18,15 +19,13 @@ struct Rig {
 impl Rig {
     fn new() -> Self {
         let config = Config::new(32 << 20, KeyHasher::new([1, 2, 3, 4]));
-        let learner = Learner::new(
-            &Budget::new(64 << 20, 1, Eviction::Lru),
-            vec!["secret".to_owned()],
-            true,
-        );
+        let budget = Budget::new(64 << 20, 1, Eviction::Lru);
+        let learner = Learner::new(&budget, vec!["secret".to_owned()], true);
         let mut shard = Shard::new(ShardIndex(0), config, 1).expect("sane limits");
         shard.learn_with(Arc::clone(&learner));
         Self {
             shard,
+            budget,
             learner,
             now: Now {
                 time: Time(1),
@@ -142,4 +141,23 @@ fn a_lesson_from_before_a_flush_leaves_no_dictionary() {
     lesson.learn();
     assert_eq!(rig.learner.dictionaries_count(), 0);
     assert_eq!((rig.settle(), rig.learner.dictionaries_count()), (1, 1));
+}
+
+#[test]
+fn a_lower_limit_waits_for_a_shard_that_does_not_report() {
+    let mut rig = Rig::new();
+    for prefix in ["a", "b", "c"] {
+        rig.write(prefix, 0..u64::MAX);
+    }
+    rig.settle();
+    rig.learner.defer_shrinking();
+    for reports in [false, true] {
+        for _ in 0..10 {
+            if reports {
+                rig.settle();
+            }
+            rig.learner.tick();
+        }
+        assert_eq!(rig.budget.is_deferring(), !reports);
+    }
 }

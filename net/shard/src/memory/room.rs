@@ -56,8 +56,9 @@ impl Budget {
         }
     }
 
-    /// Keeps what [`reply_room`](Self::reply_room) needs to know of a shard.
+    /// Keeps what others need to know of a shard while it is in use.
     pub(crate) fn observe(&self, place: usize, cache: &Cache) {
+        self.surplus[place].store(cache.surplus_bytes(), Relaxed);
         self.unused[place].store(cache.unused_bytes(), Relaxed);
         self.evictable[place].store(cache.evictable_bytes(), Relaxed);
     }
@@ -125,11 +126,6 @@ impl Budget {
         held: &mut dyn Held,
     ) -> Result<(), Shortage> {
         let lacking = || (wanted - self.available()).max(0).unsigned_abs();
-        let take_free = |cache: &mut Cache| {
-            let bytes = cache.give_up(lacking());
-            self.free.fetch_add(bytes.cast_signed(), Relaxed);
-            bytes > 0
-        };
         let (mut pages_left, mut by_age, mut exhausted) = (pages_max, Vec::new(), Vec::new());
         while lacking() > 0 {
             if pages_left == 0 {
@@ -139,7 +135,7 @@ impl Budget {
             by_age.clear();
             for place in (0..self.shards_count()).filter(|place| !exhausted.contains(place)) {
                 self.with(place, held, |cache| {
-                    has_taken |= take_free(cache);
+                    has_taken |= self.take_free(cache, wanted);
                     by_age.push((cache.oldest_idle_bytes(), place));
                 });
             }
@@ -159,7 +155,8 @@ impl Budget {
                 .min(lacking().div_ceil(PAGE_BYTES));
             let empty = |cache: &mut Cache| {
                 (0..pages_count).all(|_| {
-                    cache.empty_page() && (take_free(cache) || cache.evictable_bytes() > 0)
+                    cache.empty_page()
+                        && (self.take_free(cache, wanted) || cache.evictable_bytes() > 0)
                 })
             };
             match self.with(oldest, held, empty) {
@@ -168,6 +165,32 @@ impl Budget {
             }
         }
         Ok(())
+    }
+
+    /// Makes room for what the items owe, as after the limit was lowered. Nothing is evicted for as much as is free in shards
+    /// that are in use, since their own cores return that. True if another call makes more.
+    pub fn repay(&self, pages_max: usize, held: &mut dyn Held) -> bool {
+        let wanted = -self.loan_bytes().cast_signed();
+        let mut surplus = 0;
+        for place in 0..self.shards_count() {
+            let has_taken = self.with(place, held, |cache| {
+                let has_taken = self.take_free(cache, wanted);
+                self.surplus[place].store(cache.surplus_bytes(), Relaxed);
+                has_taken
+            });
+            if has_taken == Some(true) {
+                return true;
+            }
+            surplus += self.surplus[place].load(Relaxed).cast_signed();
+        }
+        self.make_room(wanted - surplus, pages_max, held) == Err(Shortage::Shrinking)
+    }
+
+    /// Takes a shard's free pages until `wanted` is available; false if it takes none.
+    fn take_free(&self, cache: &mut Cache, wanted: isize) -> bool {
+        let bytes = cache.give_up((wanted - self.available()).max(0).unsigned_abs());
+        self.free.fetch_add(bytes.cast_signed(), Relaxed);
+        bytes > 0
     }
 
     /// Whether room that is not needed at once should be made later, since it would now cost strings that fit on flash.

@@ -3,8 +3,8 @@ use fulmar_engine::{Cache, Config, Expiry, KeyHasher, Time};
 use super::*;
 
 impl Held for Cache {
-    fn engine(&mut self, _: usize) -> Option<&mut Cache> {
-        Some(self)
+    fn engine(&mut self, place: usize) -> Option<&mut Cache> {
+        (place == 0).then_some(self)
     }
 }
 
@@ -41,6 +41,24 @@ fn a_shard_with_nothing_to_evict_is_not_shrinking() {
         budget.make_room(1 << 20, 2, &mut cache),
         Err(Shortage::Full)
     );
+}
+
+#[test]
+fn nothing_is_evicted_for_what_is_free_in_a_shard_in_use() {
+    let config = || Config::new(8 << 20, KeyHasher::new([1, 2, 3, 4]));
+    let [mut full, empty] = [(); 2].map(|()| Cache::new(config()).expect("sane limits"));
+    for name in (0..10_000_u32).map(u32::to_le_bytes) {
+        let _ = full.set(&full.key(&name), &[7; 1_000], Expiry::Never, Time(0));
+    }
+    let budget = Budget::new(0, 2, Eviction::Lru);
+    let mut debt = Charge::new(Account::Commands, &budget);
+    budget.observe(1, &empty);
+    for (owed, evicts) in [(6 << 20, false), (10 << 20, true)] {
+        let before = full.victims_count();
+        debt.set(owed);
+        while budget.repay(2, &mut full) {}
+        assert_eq!(full.victims_count() > before, evicts);
+    }
 }
 
 #[test]
