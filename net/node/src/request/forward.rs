@@ -52,11 +52,10 @@ impl Client {
             _ => Some(Box::new(request.unstaged(context)?)),
         };
         if staged_bytes > 0 {
-            _ = context.dispatcher.memory.reserved.reserve(
-                staged_bytes,
-                Purpose::OnlyCopy,
-                context.tokens,
-            );
+            let reserved = &mut context.dispatcher.memory.reserved;
+            // It is too late to refuse, but the loan for replies comes last.
+            _ = (reserved.reserve(staged_bytes, Purpose::Work, context.tokens))
+                .or_else(|_| reserved.reserve(staged_bytes, Purpose::OnlyCopy, context.tokens));
         }
         self.note_foreign_keys(spec, args, false);
         let destination = Destination {
