@@ -2,12 +2,15 @@
 
 import collections
 import contextlib
+import os
+import signal
 import socket
 import ssl
 import time
 
 from certificates import Certificates
 from checks import check
+from cluster import fields
 from harness import Skip, free_port, raise_nofile_limit, require, status_field
 from limit.long_values import SPIN, fill
 from resp import Connection, encode
@@ -17,7 +20,7 @@ PIPELINE = 12
 
 
 @contextlib.contextmanager
-def crowd(context, policy, count, is_encrypted=False):
+def crowd(context, policy, count, is_encrypted=False, stops=False):
     """Yields a connection to a full server, and as many of `count` sockets as it has admitted."""
     if not raise_nofile_limit(count + 200):
         raise Skip("the hard limit of open files is too low")
@@ -38,6 +41,9 @@ def crowd(context, policy, count, is_encrypted=False):
                 links.append(link)
         idle = status_field(server.pid, "VmHWM")
         yield first, links
+        if stops:
+            require(server.stop() == 0, "it has not stopped cleanly")
+            return
         peak, allowed = status_field(server.pid, "VmHWM"), LIMIT + server.base_bytes
         context.note(f"{policy}: {len(links)} clients, {(idle - before) // len(links)} B each; {before >> 20} to {peak >> 20} of {allowed >> 20} MiB")
         require(peak <= allowed, f"{peak >> 20} MiB, but {allowed >> 20} are allowed")
@@ -89,6 +95,19 @@ def paused_commands_stay_in_their_sockets(context):
             context.note(f"{words}")
             require(set(words) <= {b"+OK", b"-OOM"}, f"{words}")
             require(first.ok("DBSIZE") >= keys_count, "keys are gone")
+
+
+@check(timeout=120, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)
+def held_commands_are_answered_before_a_stop(context):
+    with crowd(context, "noeviction", 4_000, stops=True) as (first, links):
+        pid = int(fields(first.ok("INFO", "server"))["process_id"])
+        first.ok("CLIENT", "PAUSE", 2_500, "WRITE")
+        for link in links:
+            link.sendall(encode("SREM", "k", "v" * 6_000))
+        time.sleep(0.5)
+        os.kill(pid, signal.SIGTERM)
+        replies = collections.Counter(link.recv(200) for link in links)
+        require(set(replies) == {b":0\r\n"}, f"{replies}")
 
 
 @check(timeout=120, shards=(2,), only="fulmar", alone=True)

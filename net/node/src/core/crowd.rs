@@ -79,6 +79,7 @@ impl<B: Backend> Core<'_, B> {
                 connection.listed.as_held = false;
                 let progress = self.receive_rest(id);
                 self.follow(id, progress);
+                self.finish_if_draining(id);
             }
             self.crowd.held.pop_front();
         }

@@ -2,7 +2,7 @@
 
 use super::Core;
 use crate::client::service::Service;
-use crate::host::Backend;
+use crate::host::{Backend, ConnectionId};
 
 /// The ticks for which a shutdown waits until clients have read their replies.
 const DRAIN_TICKS: u32 = 50;
@@ -30,9 +30,19 @@ impl<B: Backend> Core<'_, B> {
             if let Some(connection) = self.connections.get_mut(id)
                 && is_meant(connection.service())
             {
-                let progress = connection.finish(&mut self.dispatcher, &mut self.pool);
-                self.follow(id, progress);
+                self.finish_if_draining(id);
             }
+        }
+    }
+
+    /// A client whose command is held back in its socket is finished once that was read.
+    pub(super) fn finish_if_draining(&mut self, id: ConnectionId) {
+        if self.draining_ticks.is_some()
+            && let Some(connection) = self.connections.get_mut(id)
+            && !connection.listed.as_held
+        {
+            let progress = connection.finish(&mut self.dispatcher, &mut self.pool);
+            self.follow(id, progress);
         }
     }
 
