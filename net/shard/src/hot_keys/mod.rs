@@ -299,6 +299,11 @@ impl Candidate {
             0 => measured,
             _ => std::array::from_fn(|how| smooth(self.rates[how], measured[how])),
         };
+        // Otherwise a burst of writes would keep the key without copies for many seconds.
+        let writes = &mut self.rates[Use::Write as usize];
+        if measured[Use::Write as usize] == 0 {
+            *writes = (*writes).min(2 * WRITES_MAX).max(*writes / SMOOTHING);
+        }
         self.measurements = self.measurements.saturating_add(1);
     }
 

@@ -238,6 +238,14 @@ fn a_key_that_is_written_often_is_not_worth_copies() {
 }
 
 #[test]
+fn a_key_is_worth_copies_soon_after_a_burst_of_writes() {
+    let mut stream = Stream::new(1_000);
+    stream.run(3_000, 10_000, |_| (Use::Write, 0));
+    stream.run(4_000, 10_000, |_| (Use::Read, 0));
+    assert_eq!(stream.keys.worth_copies().count(), 1);
+}
+
+#[test]
 fn few_long_replies_make_a_key_hot() {
     let key = Key::new(&[0; 8], 0, HASHER.hash(&[0; 8]));
     for (bytes, count) in [(1 << 20, 1), (100_000, 0)] {
