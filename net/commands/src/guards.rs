@@ -20,8 +20,21 @@ use crate::table::CommandId;
 /// A key of another node that a client watches, and its version then.
 pub type WatchedKey = (Box<[u8]>, Box<[u8]>);
 
+/// A version that no key has.
+pub(crate) const UNKNOWN_VERSION: &[u8] = b"unknown";
+
+/// Ends a version that has passed its check before. Now the same value is enough, since the key may have another primary.
+pub const CHECKED_MARK: &[u8] = b"=";
+/// The same, for a key that the queue writes. New watches of it fail until it is released once more.
+pub const WRITTEN_MARK: &[u8] = b"!";
+
 pub(crate) fn reply_version(call: &mut Call<'_>) -> Replied {
-    entry_in_cluster(call)?;
+    let mut entry = entry_in_cluster(call)?;
+    let (key, reservations) = entry.reservations();
+    if reservations.is_being_written(key) {
+        call.reply.bulk(UNKNOWN_VERSION);
+        return Ok(());
+    }
     let database = call.keys.database();
     let version = version_of(database, call.args[2], &mut call.keys)?;
     call.reply.bulk(version.as_bytes());
@@ -54,14 +67,19 @@ fn database_of(version: &[u8]) -> Database {
 pub(crate) fn reserve(call: &mut Call<'_>) -> Replied {
     let owner = owner_of(call.args)?;
     let mut entry = entry_in_cluster(call)?;
-    let (range, reservations) = entry.reservations();
-    reservations.add(range, owner);
+    let (key, reservations) = entry.reservations();
+    reservations.add(key.plain_range(), owner);
     call.reply_ok()
 }
 
 /// In a queue [`pass`] has ended the reservation. Alone it has waited for that, like any write.
 pub(crate) fn release(call: &mut Call<'_>) -> Replied {
-    entry_in_cluster(call)?;
+    let args = call.args;
+    let mut entry = entry_in_cluster(call)?;
+    if args[4].ends_with(WRITTEN_MARK) {
+        let (key, reservations) = entry.reservations();
+        reservations.begin_write(key, owner_of(args)?);
+    }
     call.reply_ok()
 }
 
@@ -92,13 +110,16 @@ pub(crate) fn pass(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> bool {
 fn release_all(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> bool {
     let is_reserved = guards.iter().all(|guard| {
         let mut entry = keys.entry(guard[2]);
-        let (range, reservations) = entry.reservations();
-        owner_of(guard).is_ok_and(|owner| reservations.owner(range) == Some(owner))
+        let (key, reservations) = entry.reservations();
+        owner_of(guard).is_ok_and(|owner| reservations.owner(key.plain_range()) == Some(owner))
     });
     for guard in guards {
         let mut entry = keys.entry(guard[2]);
-        let (range, reservations) = entry.reservations();
-        (owner_of(guard).into_iter()).for_each(|owner| reservations.remove(range, owner));
+        let (key, reservations) = entry.reservations();
+        if let Ok(owner) = owner_of(guard) {
+            reservations.remove(key.plain_range(), owner);
+            reservations.end_write(key, owner);
+        }
     }
     is_reserved
 }
@@ -108,6 +129,20 @@ fn hold(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> bool {
     guards.iter().all(|guard| {
         guard[4].is_empty()
             || version_of(database_of(guard[4]), guard[2], keys)
-                .is_ok_and(|now| now.as_bytes() == guard[4])
+                .is_ok_and(|now| is_unchanged(now.as_bytes(), guard[4]))
     })
+}
+
+fn is_unchanged(now: &[u8], watched: &[u8]) -> bool {
+    let (watched, parts_count) = match watched
+        .strip_suffix(CHECKED_MARK)
+        .or(watched.strip_suffix(WRITTEN_MARK))
+    {
+        Some(checked) => (checked, 2),
+        None => (watched, 1),
+    };
+    let [now, watched] = [now, watched].map(|version| version.split(|&byte| byte == b'/'));
+    now.zip(watched)
+        .take(parts_count)
+        .any(|(now, watched)| now == watched)
 }

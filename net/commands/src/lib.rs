@@ -31,7 +31,7 @@ pub use data::{
     Combination, ScanOptions, decode_library_record, dump_libraries, listed_pattern, rdb,
     restore_libraries, scan_cursor,
 };
-pub use guards::{WatchedKey, is_guard};
+pub use guards::{CHECKED_MARK, WRITTEN_MARK, WatchedKey, is_guard};
 pub use route::{Route, route};
 pub use scratch::{Exported, Scratch};
 pub use sliced_command::{SLICE_KEYS, SlicedCommand};

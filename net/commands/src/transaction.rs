@@ -182,7 +182,7 @@ impl Transaction {
         self.foreign.extend(
             keys.iter()
                 .take(room)
-                .map(|&key| (key.into(), (*b"unknown").into())),
+                .map(|&key| (key.into(), guards::UNKNOWN_VERSION.into())),
         );
         (keys.len() <= room)
             .then_some(first..self.foreign.len())

@@ -295,7 +295,10 @@ impl Shard {
         let exists = self.cache.peek(key, now.time).is_some();
         let watched = self.consumers.watches.watch(self.index, key, exists);
         self.consumers.refresh();
-        watched
+        match self.reservations.is_being_written(key) {
+            true => watched.map(WatchToken::outdated),
+            false => watched,
+        }
     }
 
     /// Whether the key of `token` was written, created or removed since it was watched.

@@ -47,6 +47,14 @@ impl WatchToken {
         self.shard
     }
 
+    /// The same, as if it was made before the key's last write.
+    pub(crate) fn outdated(self) -> Self {
+        Self {
+            version: self.version.wrapping_sub(1),
+            ..self
+        }
+    }
+
     /// Whether both are for the same key, and `self` notices every write that `other` notices.
     pub fn covers(&self, other: &Self) -> bool {
         self.shard == other.shard && self.place == other.place

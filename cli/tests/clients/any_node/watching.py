@@ -2,12 +2,14 @@
 
 import concurrent.futures
 import contextlib
+import itertools
 import random
 import time
 
 from checks import check
 from cluster import Cluster
 from harness import require, wait_until
+from limit.long_values import SPIN
 from redis_py import equal
 from resp import encode
 
@@ -119,3 +121,57 @@ def a_change_after_a_hand_over_aborts(context):
             for key, link in links.items():
                 second.call("SET", key, 1)
                 equal(execute(link, ("PING",)), None, f"after SET {key}")
+
+
+@contextlib.contextmanager
+def slow_transaction(node, watched, slow_key, *commands):
+    """Yields its connection while the part with `slow_key` outlasts all reservations."""
+    with node.connect(30) as link:
+        link.ok("WATCH", *watched)
+        for args in (("MULTI",), ("EVAL", SPIN, 1, slow_key, 4), *commands):
+            link.ok(*args)
+        link.send(encode("EXEC"))
+        time.sleep(0.5)
+        yield link
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_late_part_overwrites_nothing(context):
+    with Cluster(context, 2) as cluster:
+        for (entry, other), watched_count in itertools.product(itertools.permutations(cluster.nodes), (1, 2)):
+            key, slow_key = cluster.key_of(entry), cluster.key_of(other)
+            entry.call("SET", key, 0)
+            with slow_transaction(entry, (key, slow_key)[:watched_count], slow_key, ("SET", key, 1)) as link:
+                entry.call("INCRBY", key, 10)
+                reply = link.reply()[1]
+            is_left_out = watched_count == 2 and str(reply).startswith("ERR not executed")
+            equal(entry.call("GET", key), b"10" if is_left_out else b"11", f"after {reply}")
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_new_primary_executes_its_part_if_the_values_are_the_same(context):
+    with Cluster(context, 3) as cluster:
+        # The node with the lowest id goes first.
+        first, victim, entry = sorted(cluster.nodes, key=lambda node: node.call("CLUSTER", "MYID"))
+        slow_key, tag = cluster.key_of(first), cluster.key_of(victim)
+        string, fields, missing = (f"{{{tag}}}{number}" for number in range(3))
+        entry.call("SET", string, 1, "EX", 100)
+        entry.call("HSET", fields, "a", 1)
+        with slow_transaction(entry, (slow_key, string, fields, missing), slow_key, ("INCR", string)) as link:
+            victim.kill()
+            equal(link.reply()[1], 2, "INCR")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def one_watched_key_guards_keys_of_other_nodes(context):
+    def count(node):
+        with node.connect(30) as link:
+            for _ in range(300):
+                link.ok("WATCH", guard)
+                execute(link, ("INCR", guard), ("SET", key, int(link.ok("GET", key) or 0) + 1))
+
+    with Cluster(context, 3) as cluster, concurrent.futures.ThreadPoolExecutor(6) as pool:
+        guard, key = map(cluster.key_of, cluster.nodes[:2])
+        list(pool.map(count, cluster.nodes * 2))
+        successes, counted = map(int, cluster.nodes[0].call("MGET", guard, key))
+        require(successes == counted > 50, f"{successes} transactions have counted to {counted}")

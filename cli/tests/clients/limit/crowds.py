@@ -42,7 +42,7 @@ def crowd(context, policy, count, is_encrypted=False, stops=False):
         idle = status_field(server.pid, "VmHWM")
         yield first, links
         if stops:
-            require(server.stop() == 0, "it has not stopped cleanly")
+            require(server.wait(30) == 0, "it has not stopped cleanly")
             return
         peak, allowed = status_field(server.pid, "VmHWM"), LIMIT + server.base_bytes
         context.note(f"{policy}: {len(links)} clients, {(idle - before) // len(links)} B each; {before >> 20} to {peak >> 20} of {allowed >> 20} MiB")

@@ -78,13 +78,15 @@ pub(crate) struct Gather {
     commands: Vec<Whole>,
     /// So many of the first are not the client's, and their replies are left out.
     hidden_count: usize,
+    /// So many of the first check watched keys. One part with such a check goes first, so that nothing is executed if it fails.
+    pub(crate) deciding_count: usize,
     /// It checks watched keys without reservations, which is right only while one node has all its keys.
     pub(crate) is_for_one_node: bool,
     /// Each node executes its part, even if all others have refused theirs.
     pub(crate) ignores_failures: bool,
     /// In the order of their commands.
     unsent: Vec<Piece>,
-    /// See [`hold_back_push`](Self::hold_back_push).
+    /// They wait for other parts.
     held_back: Vec<Piece>,
     in_flight: BTreeMap<usize, Vec<Label>>,
     /// A part has been executed; and one by this node.
@@ -106,6 +108,7 @@ impl Gather {
             is_queue,
             commands: Vec::new(),
             hidden_count: 0,
+            deciding_count: 0,
             is_for_one_node: false,
             ignores_failures: false,
             unsent: Vec::new(),
@@ -212,7 +215,7 @@ impl Gather {
 
     /// Divides what is left by the present topology.
     pub(crate) fn next(&mut self, view: &View, now: Time) -> Next {
-        let was_holding = !self.held_back.is_empty();
+        let held_count = self.held_back.len();
         self.unsent.append(&mut self.held_back);
         if let Some(failure) = self
             .failure
@@ -235,7 +238,8 @@ impl Gather {
             self.give_up(&CommandError::WatchedKeyChanged);
         }
         self.hold_back_push();
-        if was_holding && self.held_back.is_empty() {
+        self.hold_back_until_decided();
+        if self.held_back.len() < held_count {
             self.sent = self.sent.map(|(epoch, _)| (epoch, now));
             if self.failure.is_none() {
                 self.deadline = self.deadline.max(now.plus_ms(HELD_BACK_MS));
@@ -274,17 +278,28 @@ impl Gather {
             return;
         };
         let owner = self.unsent[push].label.owner;
-        // Messages, and commands on the connection, must stay last.
-        let waits = |piece: &Piece| {
-            piece.label.owner == owner
-                || !spec(piece).is_on_data() && spec(piece).id != CommandId::CLIENT_CACHING
-        };
+        let waits = |piece: &Piece| piece.label.owner == owner || stays_last(spec(piece));
         let goes_first = |piece: &Piece| {
             spec(piece).is_write() && piece.label.command >= self.hidden_count && !waits(piece)
         };
-        if owner != Owner::Own && self.unsent[..push].iter().any(goes_first) {
+        let is_last_anyway = owner == Owner::Own && self.deciding_count == 0;
+        if !is_last_anyway && self.unsent[..push].iter().any(goes_first) {
             self.held_back
                 .extend(self.unsent.extract_if(.., |piece| waits(piece)));
+        }
+    }
+
+    fn hold_back_until_decided(&mut self) {
+        let decides = |first: &&Piece| !self.has_run && first.label.command < self.deciding_count;
+        if let Some(owner) = self
+            .unsent
+            .first()
+            .filter(decides)
+            .map(|first| first.label.owner)
+        {
+            self.held_back.extend(self.unsent.extract_if(.., |piece| {
+                piece.label.owner != owner || stays_last(self.commands[piece.label.command].spec)
+            }));
         }
     }
 
@@ -569,6 +584,11 @@ impl Gather {
         }
         reply
     }
+}
+
+/// Messages, and commands on the connection, follow all others of their queue.
+fn stays_last(spec: &CommandSpec) -> bool {
+    !spec.is_on_data() && spec.id != CommandId::CLIENT_CACHING
 }
 
 /// Cuts the reply to EXEC into those of its commands, without a second copy of all. The last one gets what is left, since

@@ -8,8 +8,8 @@ use std::iter::once;
 use std::ops::Range;
 
 use fulmar_cluster::replication::{Fate, WriteId};
-use fulmar_engine::Version;
 use fulmar_engine::{Attributes, Collection, CollectionType, Expiry, Item, ItemValue, Key};
+use fulmar_engine::{KeyHasher, Version};
 use fulmar_protocol::CommandError;
 
 use super::{KeyList, failure};
@@ -20,6 +20,14 @@ use crate::{
     Account, Charge, Content, Databases, Edit, Extent, KeyEvent, LEASED_BYTES_MIN, Leased, Now,
     Patterns, Purpose, Reservations, Shard, ValueSink, patterns,
 };
+
+/// The same on all nodes: digits of pi.
+const DIGEST_SEEDS: [u64; 4] = [
+    0x243f_6a88_85a3_08d3,
+    0x1319_8a2e_0370_7344,
+    0xa409_3822_299f_31d0,
+    0x082e_fa98_ec4e_6c89,
+];
 
 /// A key, which may not exist.
 ///
@@ -123,7 +131,8 @@ impl<'s, 'k> Entry<'s, 'k> {
         self.shard.replica.is_some()
     }
 
-    /// In a cluster, a text that changes with each write of its value or deadline.
+    /// In a cluster, a text that changes with each write of its value or deadline. If only this node knows that text, a slash
+    /// follows, and one that each copy of the value has.
     pub fn version(&mut self) -> Result<String, CommandError> {
         let Some(item) = self.shard.cache.peek(&self.key, self.now.time) else {
             let Shard {
@@ -132,7 +141,7 @@ impl<'s, 'k> Entry<'s, 'k> {
             let version = replica
                 .as_mut()
                 .map_or(0, |one| one.absent_keys.version(&self.key, random.next()));
-            return Ok(format!("missing-{version:x}"));
+            return Ok(format!("missing-{version:x}/missing"));
         };
         let deadline = item.deadline().map_or(0, |at| at.0);
         if item.stamp().is_some() || item.string().is_none() {
@@ -143,8 +152,15 @@ impl<'s, 'k> Entry<'s, 'k> {
             let mark = if has_expired_field { "-" } else { "" };
             return Ok(format!("{:x}{mark}", item.stamp().map_or(0, u128::from)));
         }
+        let digest = match item.is_ready() {
+            true => format!(
+                "/{:x}",
+                KeyHasher::new(DIGEST_SEEDS).hash(&item.value().to_vec())
+            ),
+            false => String::new(),
+        };
         Ok(format!(
-            "{:x}-{deadline:x}",
+            "{:x}-{deadline:x}{digest}",
             self.give_version(item.attributes())?.0
         ))
     }
@@ -180,9 +196,9 @@ impl<'s, 'k> Entry<'s, 'k> {
         })
     }
 
-    /// Its range, and the reservations of its shard.
-    pub fn reservations(&mut self) -> (u16, &mut Reservations) {
-        (self.key.plain_range(), &mut self.shard.reservations)
+    /// Its key, and the reservations of its shard.
+    pub fn reservations(&mut self) -> (&Key<'_>, &mut Reservations) {
+        (&self.key, &mut self.shard.reservations)
     }
 
     /// The bytes that it takes; 0 if it is missing.

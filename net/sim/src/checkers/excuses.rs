@@ -59,7 +59,6 @@ excuses! {
     StalledNode: "internals/cluster.md", "it executes nothing until there is new contact";
     FailingPipeline: "reference/differences.md", "The rest of its pipeline then waits only 0.3 s for each node.";
     LapsedReservation: "reference/differences.md", "If a node takes too long to check its keys, `EXEC` gets `TRYAGAIN`.";
-    LateCommit: "reference/differences.md", "another client's write to a watched key may come first";
     LaggingReplica: "internals/cluster.md", "nobody waits for it until it answers again, so the bound does not hold for it";
     SlowLink: "internals/cluster.md", "A burst that is already confirmed takes as long as the link needs for it";
     Unconfirmed: "tasks/confirm.md", "writes are refused after a failure until a new copy is filled";

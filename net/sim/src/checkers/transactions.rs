@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::timeline::Timeline;
-use super::{Case, Excuse, Verdict, require};
+use super::{Case, Verdict, require};
 use crate::clients::Reply;
-use crate::kernel::MS;
 
 /// The values from which an increment has succeeded, and when it began.
 #[derive(Default)]
@@ -24,22 +23,8 @@ impl Transactions {
     pub(crate) fn claim(&mut self, value: u64, mut case: Case, timeline: &Timeline) -> Verdict {
         let other = self.0.insert(value, case.span.start);
         case.span.start = case.span.start.min(other.unwrap_or(u64::MAX));
-        let may_be_late = || {
-            case.span.end - case.span.start > 1_500 * MS
-                && (timeline.was_struck(&Case {
-                    keys: None,
-                    ..case.clone()
-                }) || timeline.busy_us(&case) > 1_500 * MS)
-        };
-        if other.is_none() || timeline.excuses_loss(&case) {
-            return Ok(());
-        }
-        require(
-            timeline.excuse(Excuse::LateCommit, &case, may_be_late()),
-            || format!("two transactions have incremented {value}"),
-        )?;
-        // The late write has set the counter back, so the higher values come again.
-        self.0.retain(|&claimed, _| claimed <= value);
-        Ok(())
+        require(other.is_none() || timeline.excuses_loss(&case), || {
+            format!("two transactions have incremented {value}")
+        })
     }
 }

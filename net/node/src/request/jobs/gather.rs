@@ -1,7 +1,7 @@
 //! Executes a command or a queue whose keys are on several nodes.
 //!
-//! The other nodes' parts come first, except one with a push. So a message follows the writes of its transaction, and nothing has happened
-//! here if they are all refused.
+//! The other nodes' parts come first, unless a push or a watched key needs another order. So a message follows the writes of its
+//! transaction, and nothing has happened here if they are all refused.
 
 use fulmar_commands::Transaction;
 use fulmar_commands::server::ScriptCommand;
@@ -365,9 +365,7 @@ impl Client {
         let guards =
             (!watched.is_empty()).then(|| Guards::new(watched, &transaction, view, host.random()));
         let mut gather = context.new_gather(true);
-        guards
-            .iter()
-            .for_each(|guards| guards.release_in(&mut gather));
+        guards.iter().for_each(|guards| guards.begin(&mut gather));
         self.add_queue(&transaction, &mut gather, context)?;
         Ok(Some(match guards {
             Some(guards) => guards.around(gather, context),

@@ -3,19 +3,22 @@
 //! ```text
 //! WATCH   reads the versions of other nodes' keys
 //! EXEC    1. node by node, in the order of their ids: check the versions, and reserve the watched and written ranges
-//!         2. at all of them: release these, and execute the node's part; if a check has failed, only release
+//!         2. at one node with a watched key: release these, and execute its part; if a check has failed, only release at all
+//!         3. the same at the other nodes
+//!         4. end the writes of watched keys; a WATCH before that fails, since its client may have seen only some parts
 //! ```
-//! That is two-phase locking, and the order prevents deadlocks. If one node has all keys, it does both steps at once.
-//! The second step is unconditional, also at a new primary, so it begins only while all reservations are fresh.
+//! That is two-phase locking, and the order prevents deadlocks. If one node has all keys, it does all steps at once.
+//! A node that has lost its reservations, by a stall or a failover, executes its part only if its watched keys still have their values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range as Places;
 
 use fulmar_cluster::Time;
 use fulmar_cluster::{NodeId, Range, RangeSet};
 use fulmar_commands::table::{CommandId, Keys};
-use fulmar_commands::{Transaction, WatchedKey};
+use fulmar_commands::{CHECKED_MARK, Transaction, WRITTEN_MARK, WatchedKey};
 use fulmar_protocol::resp::{Token, next_token, next_value};
+use fulmar_shard::Bug;
 
 use crate::cluster::view::{Owner, View};
 use crate::forward::forwards::FORWARD_MS_MAX;
@@ -83,7 +86,8 @@ impl Sequel {
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Self::Checking(checks) => checks.queue.heap_bytes(),
-            Self::Executing(_) | Self::Versions(_) | Self::Reply(_) => 0,
+            Self::Reply(reply) => reply.capacity(),
+            Self::Executing(_) | Self::Versions(_) => 0,
         }
     }
 
@@ -106,15 +110,25 @@ impl Sequel {
                     } else {
                         failure
                     };
-                    checks
-                        .guards
-                        .release(failure.to_vec(), checks.queue.deadline(), context)
+                    let guards = &checks.guards;
+                    guards.release(
+                        guards.keys(),
+                        failure.to_vec(),
+                        checks.queue.deadline(),
+                        context,
+                    )
                 }
             }),
             // A node that has refused its part, as for lack of memory, still has its reservations.
             Self::Executing(guards) if failure_in(&reply).is_some() => {
-                Ok(guards.release(reply, context.now(), context))
+                Ok(guards.release(guards.keys(), reply, context.now(), context))
             }
+            Self::Executing(guards) if !guards.written.is_empty() => Ok(guards.release(
+                guards.written.iter().map(Box::as_ref),
+                reply,
+                context.now(),
+                context,
+            )),
             Self::Executing(_) => Err(reply),
         }
     }
@@ -167,6 +181,8 @@ impl Context<'_, '_> {
 pub(crate) struct Guards {
     owner: String,
     by_node: BTreeMap<NodeId, Vec<WatchedKey>>,
+    /// The watched keys that it writes.
+    written: BTreeSet<Box<[u8]>>,
     is_on_one_node: bool,
 }
 
@@ -185,11 +201,15 @@ impl Guards {
             RangeSet::EMPTY,
             guarded.first().map(|(key, _)| node_of(key)),
         );
-        let mut is_on_one_node = true;
+        let mut unwritten = BTreeSet::from_iter(guarded.iter().map(|(key, _)| key.clone()));
+        let (mut written, mut is_on_one_node) = (BTreeSet::new(), true);
         for (spec, args) in transaction.commands().filter(|(spec, _)| spec.is_on_data()) {
             is_on_one_node &= !matches!(spec.keys, Keys::All(_));
             for key in spec.keys_in(&args) {
                 is_on_one_node &= Some(node_of(key)) == first;
+                if spec.is_write() {
+                    written.extend(unwritten.take(key));
+                }
                 if spec.is_write() && !ranges.contains(Range::of(key)) {
                     ranges.insert(Range::of(key));
                     guarded.push((key.into(), Box::default()));
@@ -204,18 +224,29 @@ impl Guards {
             owner: (random >> 1).to_string(),
             is_on_one_node: is_on_one_node && by_node.len() == 1 || view.sole_owner().is_some(),
             by_node,
+            written,
         }
     }
 
-    /// Begins a queue with the guards that release.
-    pub(super) fn release_in(&self, gather: &mut Gather) {
-        for (key, version) in self.by_node.values().flatten() {
-            self.add(
-                CommandId::CLUSTER_RELEASE,
-                key,
-                if self.is_on_one_node { version } else { b"" },
-                gather,
-            );
+    fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.by_node.values().flatten().map(|(key, _)| &**key)
+    }
+
+    /// Begins the queue that is executed.
+    pub(super) fn begin(&self, gather: &mut Gather) {
+        let (watched, unwatched): (Vec<_>, Vec<_>) =
+            (self.by_node.values().flatten()).partition(|(_, version)| !version.is_empty());
+        if !self.is_on_one_node && !Bug::CommitsUnchecked.is_on() {
+            gather.deciding_count = watched.len();
+        }
+        for (key, version) in watched.into_iter().chain(unwatched) {
+            let version = match () {
+                () if self.is_on_one_node => version.to_vec(),
+                () if version.is_empty() || Bug::CommitsUnchecked.is_on() => Vec::new(),
+                () if self.written.contains(key) => [version, WRITTEN_MARK].concat(),
+                () => [version, CHECKED_MARK].concat(),
+            };
+            self.add(CommandId::CLUSTER_RELEASE, key, &version, gather);
         }
         gather.hide_replies();
         gather.is_for_one_node = self.is_on_one_node;
@@ -239,9 +270,10 @@ impl Guards {
         }
     }
 
-    /// Ends all reservations, and then gives the client this reply.
-    fn release(
+    /// Ends the reservations of `keys`, and then gives the client this reply.
+    fn release<'k>(
         &self,
+        keys: impl Iterator<Item = &'k [u8]>,
         reply: Vec<u8>,
         deadline: Time,
         context: &Context<'_, '_>,
@@ -249,7 +281,7 @@ impl Guards {
         let mut gather = context.new_gather(true);
         gather.ignores_failures = true;
         gather.set_deadline(deadline.max(context.now().plus_ms(LAST_CHANCE_MS)));
-        for (key, _) in self.by_node.values().flatten() {
+        for key in keys {
             self.add(CommandId::CLUSTER_RELEASE, key, b"", &mut gather);
         }
         (gather, Some(Sequel::Reply(reply)))
