@@ -2,15 +2,12 @@
 
 import collections
 import contextlib
-import os
-import signal
 import socket
 import ssl
 import time
 
 from certificates import Certificates
 from checks import check
-from cluster import fields
 from harness import Skip, free_port, raise_nofile_limit, require, status_field
 from limit.long_values import SPIN, fill
 from resp import Connection, encode
@@ -20,7 +17,7 @@ PIPELINE = 12
 
 
 @contextlib.contextmanager
-def crowd(context, policy, count, is_encrypted=False, stops=False):
+def crowd(context, policy, count, is_encrypted=False):
     """Yields a connection to a full server, and as many of `count` sockets as it has admitted."""
     if not raise_nofile_limit(count + 200):
         raise Skip("the hard limit of open files is too low")
@@ -41,9 +38,6 @@ def crowd(context, policy, count, is_encrypted=False, stops=False):
                 links.append(link)
         idle = status_field(server.pid, "VmHWM")
         yield first, links
-        if stops:
-            require(server.wait(30) == 0, "it has not stopped cleanly")
-            return
         peak, allowed = status_field(server.pid, "VmHWM"), LIMIT + server.base_bytes
         context.note(f"{policy}: {len(links)} clients, {(idle - before) // len(links)} B each; {before >> 20} to {peak >> 20} of {allowed >> 20} MiB")
         require(peak <= allowed, f"{peak >> 20} MiB, but {allowed >> 20} are allowed")
@@ -99,14 +93,16 @@ def paused_commands_stay_in_their_sockets(context):
 
 @check(timeout=120, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)
 def held_commands_are_answered_before_a_stop(context):
-    with crowd(context, "noeviction", 4_000, stops=True) as (first, links):
-        pid = int(fields(first.ok("INFO", "server"))["process_id"])
-        first.ok("CLIENT", "PAUSE", 2_500, "WRITE")
-        for link in links:
-            link.sendall(encode("SREM", "k", "v" * 6_000))
-        time.sleep(0.5)
-        os.kill(pid, signal.SIGTERM)
-        replies = collections.Counter(link.recv(200) for link in links)
+    with contextlib.ExitStack() as stack:
+        # Its end stops the server, which the copies of the sockets outlive.
+        with crowd(context, "noeviction", 3_000) as (first, links):
+            raise_nofile_limit(6_200)
+            copies = [stack.enter_context(link.dup()) for link in links]
+            first.ok("CLIENT", "PAUSE", 2_500, "WRITE")
+            for link in links:
+                link.sendall(encode("SREM", "k", "v" * 6_000))
+            time.sleep(0.5)
+        replies = collections.Counter(link.recv(200) for link in copies)
         require(set(replies) == {b":0\r\n"}, f"{replies}")
 
 
