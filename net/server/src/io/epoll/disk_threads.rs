@@ -102,6 +102,10 @@ impl DiskThreads {
             .map(drop)
     }
 
+    pub(super) fn is_reading(&self) -> bool {
+        self.pools[0].jobs_count > 0
+    }
+
     pub(super) fn completions(&mut self, into: &mut Vec<Completion>) {
         for (number, result, io) in self.done.1.try_iter() {
             self.pools[pool_of(&io)].jobs_count -= 1;

@@ -566,7 +566,13 @@ impl Backend for Epoll {
     }
 
     fn poll(&mut self) -> io::Result<()> {
-        self.enter(Some(&Timespec::default()))
+        self.enter(Some(&Timespec::default()))?;
+        let is_idle = self.events.is_empty() && self.readable.is_empty();
+        // These threads share its CPU, and a script may be waiting for them.
+        if is_idle && self.disk.as_ref().is_some_and(|disk| disk.is_reading()) {
+            std::thread::yield_now();
+        }
+        Ok(())
     }
 
     fn completions(&mut self, into: &mut Vec<Completion>) {
