@@ -18,6 +18,14 @@ pub(super) struct Crowd {
     /// The clients whose commands stay in their sockets, oldest first.
     held: VecDeque<ConnectionId>,
     last_delayed: Option<Delayed>,
+    has_released: bool,
+}
+
+impl Crowd {
+    /// Whether clients are held, or were let in since the last call.
+    pub(super) fn take_activity(&mut self) -> bool {
+        std::mem::take(&mut self.has_released) || !self.held.is_empty()
+    }
 }
 
 /// A command that was let in, and then had to wait.
@@ -79,9 +87,10 @@ impl<B: Backend> Core<'_, B> {
                 connection.listed.as_held = false;
                 let progress = self.receive_rest(id);
                 self.follow(id, progress);
-                self.finish_if_draining(id);
             }
+            // Only now, so that it was the next in line while it was read.
             self.crowd.held.pop_front();
+            self.crowd.has_released = true;
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::Core;
 use crate::client::service::Service;
-use crate::host::{Backend, ConnectionId};
+use crate::host::Backend;
 
 /// The ticks for which a shutdown waits until clients have read their replies.
 const DRAIN_TICKS: u32 = 50;
@@ -15,6 +15,10 @@ impl<B: Backend> Core<'_, B> {
             for (index, _) in (0..).zip(self.listeners.drain(..)) {
                 self.network.cancel_accept(index);
             }
+        }
+        // Commands that were held back in their sockets came before the stop.
+        let may_finish = !self.crowd.take_activity() || ticks > DRAIN_TICKS * 3 / 4;
+        if may_finish && !std::mem::replace(&mut self.has_finished_clients, true) {
             self.finish_those(Service::is_for_clients);
         }
         // Clients may be waiting for replies from other nodes, and need new topologies to reach them.
@@ -30,19 +34,9 @@ impl<B: Backend> Core<'_, B> {
             if let Some(connection) = self.connections.get_mut(id)
                 && is_meant(connection.service())
             {
-                self.finish_if_draining(id);
+                let progress = connection.finish(&mut self.dispatcher, &mut self.pool);
+                self.follow(id, progress);
             }
-        }
-    }
-
-    /// A client whose command is held back in its socket is finished once that was read.
-    pub(super) fn finish_if_draining(&mut self, id: ConnectionId) {
-        if self.draining_ticks.is_some()
-            && let Some(connection) = self.connections.get_mut(id)
-            && !connection.listed.as_held
-        {
-            let progress = connection.finish(&mut self.dispatcher, &mut self.pool);
-            self.follow(id, progress);
         }
     }
 

@@ -161,6 +161,7 @@ pub struct Core<'n, B> {
     draining_ticks: Option<u32>,
     /// It has reported that it has no clients any more.
     is_drained: bool,
+    has_finished_clients: bool,
 }
 
 impl<'n, B: Backend> Core<'n, B> {
@@ -212,6 +213,7 @@ impl<'n, B: Backend> Core<'n, B> {
             operator: None,
             draining_ticks: None,
             is_drained: false,
+            has_finished_clients: false,
         };
         core.open();
         core
