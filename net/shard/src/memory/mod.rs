@@ -62,6 +62,10 @@ pub struct Budget {
     clients: Mutex<ClientBytes>,
     /// When a connection was last seen that has waited too long.
     starving_at: AtomicU64,
+    /// When a read last went on although there was no memory for its leases.
+    leased_late_at: AtomicU64,
+    /// Until when reads are known to wait for that.
+    leases_awaited_until: AtomicU64,
     /// What long replies have borrowed, and whether one has done so since the last tick.
     loan: AtomicUsize,
     is_loan_new: AtomicBool,
@@ -98,6 +102,8 @@ impl Budget {
             turn: Mutex::default(),
             clients: Mutex::default(),
             starving_at: AtomicU64::new(0),
+            leases_awaited_until: AtomicU64::new(0),
+            leased_late_at: AtomicU64::new(0),
             in_transit: AtomicUsize::new(0),
             loan: AtomicUsize::new(0),
             is_loan_new: AtomicBool::new(false),

@@ -343,7 +343,9 @@ impl Budget {
         }
         // Those who wait keep their buffers, and these already take more than can be made up for.
         if self.limit_overdraft(held) == Err(Shortage::Full) {
-            return Err(self.wait(transit, 0, now));
+            // But leases end by themselves.
+            let is_passing = now.0 < self.leases_awaited_until.load(Relaxed);
+            return Err(self.wait(transit, if is_passing { WAIT_MS_MAX } else { 0 }, now));
         }
         let may_go_on =
             all_bytes <= limit / 8 || others_bytes <= limit / 3 && transit.take_turn(self, now);
@@ -364,11 +366,29 @@ impl Budget {
             held.engine(place)
                 .is_some_and(|cache| cache.stats().leased_bytes > 0)
         };
-        if self.is_overdrawn() && (0..self.shards_count()).any(has_leases) {
-            return self.wait(transit, WAIT_MS_MAX, now) == Denial::Wait;
+        // The rest is for the commands that are still arriving.
+        let is_short = self.overdraft_bytes() > OVERDRAFT_BYTES_MAX / 4 * 3;
+        if is_short
+            && (0..self.shards_count()).any(has_leases)
+            && !self.may_lease_late(transit, now)
+        {
+            self.leases_awaited_until.store(now.0 + TURN_MS, Relaxed);
+            return self.wait(transit, u64::MAX, now) == Denial::Wait;
         }
         transit.end_wait();
         false
+    }
+
+    /// Reads that have waited long go on one by one. All at once would exceed the fixed base.
+    fn may_lease_late(&self, transit: &Transit, now: Time) -> bool {
+        let take_turn = |last| (now.0 >= last + TURN_MS).then_some(now.0);
+        transit
+            .waits_since
+            .is_some_and(|at| now.0 >= at.0 + WAIT_MS_MAX)
+            && self
+                .leased_late_at
+                .fetch_update(Relaxed, Relaxed, take_turn)
+                .is_ok()
     }
 
     /// Prepares for the next part of a value of `len` bytes that is received into a shard.
