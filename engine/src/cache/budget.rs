@@ -171,7 +171,8 @@ impl Cache {
         let bytes = (bytes_max
             .checked_next_multiple_of(PAGE_BYTES)
             .unwrap_or(usize::MAX))
-        .min(self.surplus_bytes())
+        .min(self.free_bytes())
+        .min(pages_count.saturating_sub(PAGES_COUNT_MIN) * PAGE_BYTES)
         .min(untouched_count * PAGE_BYTES + GIVEN_UP_BYTES_MAX);
         if bytes > 0 {
             self.config.memory_bytes_max -= bytes;
@@ -180,12 +181,6 @@ impl Cache {
                 .keep_reserve(self.reserve_count(self.slab.resident_max()));
         }
         bytes
-    }
-
-    /// What [`give_up`](Self::give_up) can return in all.
-    pub fn surplus_bytes(&self) -> usize {
-        let above_min = self.slab.resident_max().saturating_sub(PAGES_COUNT_MIN);
-        self.free_bytes().min(above_min * PAGE_BYTES)
     }
 
     /// Empties a page for [`give_up`](Self::give_up), by moving or evicting items; false if none can be emptied.

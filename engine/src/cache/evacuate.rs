@@ -123,6 +123,28 @@ impl Cache {
         }
     }
 
+    /// Takes a step to turn free chunks, and what is left of deleted keys, into free pages. False if there is none to take.
+    pub fn gather_spare(&mut self) -> bool {
+        if self.drop_flushed() {
+            return true;
+        }
+        let in_use_count = self.slab.in_use_count();
+        self.stop_evacuation();
+        let bins = self
+            .lists
+            .shares()
+            .flat_map(|share| self.slab.bins_of(share));
+        let roomy = Vec::from_iter(bins.filter(|&bin| self.spare_bytes_of(bin) > 0));
+        roomy.into_iter().any(|bin| {
+            let donor = Donor {
+                list: ListId::new(bin, ListKind::First),
+                has_spare: true,
+            };
+            self.empty_at_once(|cache| cache.start_evacuation(donor, Taker::Anybody));
+            self.slab.in_use_count() < in_use_count
+        })
+    }
+
     /// Chooses a page of a bin and seals it; false if the bin has none that can be emptied. If a chunk
     /// fills a whole page, its item is evicted at once.
     pub(super) fn start_evacuation(&mut self, donor: Donor, taker: Taker) -> bool {

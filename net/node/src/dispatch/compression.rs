@@ -129,8 +129,9 @@ impl Dispatcher<'_> {
         self.memory.set_holds_writers(shard.checks_writes());
         let activity =
             stats.hits + stats.misses + stats.sets + self.counters().received_bytes.get();
+        let has_spare = process.budget.repay_deferred(shard);
         let decision = self.compression.decide(demand, activity, start);
-        self.compression.is_due = decision != Decision::Sleep;
+        self.compression.is_due = has_spare || decision != Decision::Sleep;
         match decision {
             Decision::Work(effort, us) => {
                 let effort = if demand == Demand::Sync {

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_cluster::ShardIndex;
 use fulmar_engine::Time;
-use fulmar_shard::{Account, Charge, ClientCharge, OVERDRAFT_BYTES_MAX};
+use fulmar_shard::{Account, Charge, ClientCharge, OVERDRAFT_BYTES_MAX, Shortage};
 
 use crate::process::Process;
 use crate::process::core_handle::CoreHandle;
@@ -179,7 +179,10 @@ impl<'n> Memory<'n> {
         let budget = &self.process.budget;
         let owes = self.is_short && budget.available() < -budget.loan_bytes().cast_signed();
         self.is_waiting = owes && self.process.flash.is_some() && budget.awaits_flash(&mut ());
-        self.is_short = self.is_waiting || owes && budget.repay(PAGES_PER_TURN, &mut ());
+        self.is_short = self.is_waiting
+            || owes
+                && budget.make_room(-budget.loan_bytes().cast_signed(), PAGES_PER_TURN, &mut ())
+                    == Err(Shortage::Shrinking);
     }
 
     /// To be called before a connection's commands, while no token is held.

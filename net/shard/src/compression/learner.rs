@@ -15,7 +15,7 @@ use crate::{Account, Budget, Charge, Shard, ShardIndex};
 
 /// Up to its maximum, a share counts as able to double, or to get this much in each shard.
 const SCALE_BYTES_MIN: usize = 16 << 20;
-/// Lower limits are deferred until nothing has been left to compress for so many ticks, and at most for so many.
+/// Lower limits are deferred until nothing has been left to compress or to spare for so many ticks, and at most for so many.
 const DEFERRED_TICKS: (u32, u32) = (3, 600);
 /// With fewer bytes of strings in a shard, the tables and the partly filled pages would take more than is saved.
 const WORTH_BYTES: usize = 2 << 20;
@@ -51,6 +51,8 @@ struct State {
     last_learnt: usize,
     /// While lower limits are deferred: the ticks without work, and all.
     deferred_ticks: Option<(u32, u32)>,
+    /// What the shards had yet to return at the last of them.
+    deferred_bytes: usize,
     /// All that a plan or an item may use.
     dictionaries: Vec<Weak<Dictionary>>,
     /// Those from before the last flush. A reply or a snapshot may still have them, but no plan.
@@ -125,7 +127,10 @@ impl Learner {
             .iter()
             .flat_map(|one| &one.shares)
             .map(|(bytes, traffic)| traffic.written.min(*bytes as u64));
-        if !state.is_off && written.sum::<u64>() >= WORTH_BYTES as u64 {
+        let may_compress = !state.is_off && written.sum::<u64>() >= WORTH_BYTES as u64;
+        // One shard must not evict for what another can spare.
+        let spare: usize = state.reports.iter().map(|one| one.spare).sum();
+        if may_compress || state.reports.len() > 1 && spare >= WORTH_BYTES {
             state.deferred_ticks.get_or_insert_default().0 = 0;
             self.budget.set_deferring(true);
         }
@@ -135,7 +140,10 @@ impl Learner {
     pub fn tick(&self) {
         let mut state = self.state();
         if let Some((idle, all)) = state.deferred_ticks {
-            let has_work = state.learning.is_some() || state.reports.iter().any(|one| one.has_pass);
+            let deferred = self.budget.deferred_bytes();
+            let has_work = deferred < std::mem::replace(&mut state.deferred_bytes, deferred)
+                || state.learning.is_some()
+                || state.reports.iter().any(|one| one.has_pass);
             // A shard whose core is delayed may still have all its work to do.
             let is_round_over = state.reports.iter().all(|one| one.is_new);
             if is_round_over {

@@ -28,7 +28,7 @@ pub(super) enum Pressure {
 /// What a shard tells of itself, in bytes.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Report {
-    spare: usize,
+    pub(super) spare: usize,
     evictable: usize,
     saved: u64,
     pub(super) values: u64,

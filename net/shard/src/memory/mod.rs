@@ -82,8 +82,6 @@ pub struct Budget {
     unused: Box<[AtomicUsize]>,
     /// What each shard could evict then.
     evictable: Box<[AtomicUsize]>,
-    /// The free pages of each shard when it was last seen.
-    surplus: Box<[AtomicUsize]>,
     claimed: AtomicUsize,
     /// For each shard, the claims that include it.
     claims: Box<[AtomicUsize]>,
@@ -113,7 +111,6 @@ impl Budget {
             given_shares: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             has_unused: AtomicBool::new(false),
             claimed: AtomicUsize::new(0),
-            surplus: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             unused: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             evictable: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             claims: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),

@@ -6,7 +6,8 @@ use std::sync::{Arc, Weak};
 use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_engine::{Cache, Need, Supply};
 
-use super::Budget;
+use super::{Budget, WORKING_BYTES};
+use crate::Shard;
 
 /// More than a shard writes between two calls of [`Budget::collect_unused`].
 const COLLECTED_BYTES: usize = 2 << 20;
@@ -56,9 +57,8 @@ impl Budget {
         }
     }
 
-    /// Keeps what others need to know of a shard while it is in use.
+    /// Keeps what [`reply_room`](Self::reply_room) needs to know of a shard.
     pub(crate) fn observe(&self, place: usize, cache: &Cache) {
-        self.surplus[place].store(cache.surplus_bytes(), Relaxed);
         self.unused[place].store(cache.unused_bytes(), Relaxed);
         self.evictable[place].store(cache.evictable_bytes(), Relaxed);
     }
@@ -126,6 +126,11 @@ impl Budget {
         held: &mut dyn Held,
     ) -> Result<(), Shortage> {
         let lacking = || (wanted - self.available()).max(0).unsigned_abs();
+        let take_free = |cache: &mut Cache| {
+            let bytes = cache.give_up(lacking());
+            self.free.fetch_add(bytes.cast_signed(), Relaxed);
+            bytes > 0
+        };
         let (mut pages_left, mut by_age, mut exhausted) = (pages_max, Vec::new(), Vec::new());
         while lacking() > 0 {
             if pages_left == 0 {
@@ -135,7 +140,7 @@ impl Budget {
             by_age.clear();
             for place in (0..self.shards_count()).filter(|place| !exhausted.contains(place)) {
                 self.with(place, held, |cache| {
-                    has_taken |= self.take_free(cache, wanted);
+                    has_taken |= take_free(cache);
                     by_age.push((cache.oldest_idle_bytes(), place));
                 });
             }
@@ -155,8 +160,7 @@ impl Budget {
                 .min(lacking().div_ceil(PAGE_BYTES));
             let empty = |cache: &mut Cache| {
                 (0..pages_count).all(|_| {
-                    cache.empty_page()
-                        && (self.take_free(cache, wanted) || cache.evictable_bytes() > 0)
+                    cache.empty_page() && (take_free(cache) || cache.evictable_bytes() > 0)
                 })
             };
             match self.with(oldest, held, empty) {
@@ -167,30 +171,26 @@ impl Budget {
         Ok(())
     }
 
-    /// Makes room for what the items owe, as after the limit was lowered. Nothing is evicted for as much as is free in shards
-    /// that are in use, since their own cores return that. True if another call makes more.
-    pub fn repay(&self, pages_max: usize, held: &mut dyn Held) -> bool {
-        let wanted = -self.loan_bytes().cast_signed();
-        let mut surplus = 0;
-        for place in 0..self.shards_count() {
-            let has_taken = self.with(place, held, |cache| {
-                let has_taken = self.take_free(cache, wanted);
-                self.surplus[place].store(cache.surplus_bytes(), Relaxed);
-                has_taken
-            });
-            if has_taken == Some(true) {
-                return true;
-            }
-            surplus += self.surplus[place].load(Relaxed).cast_signed();
+    /// Takes a step towards a deferred lower limit with what a shard can spare; false if there is none to take.
+    pub fn repay_deferred(&self, shard: &mut Shard) -> bool {
+        if self.deferred_bytes() == 0 {
+            return false;
         }
-        self.make_room(wanted - surplus, pages_max, held) == Err(Shortage::Shrinking)
-    }
-
-    /// Takes a shard's free pages until `wanted` is available; false if it takes none.
-    fn take_free(&self, cache: &mut Cache, wanted: isize) -> bool {
-        let bytes = cache.give_up((wanted - self.available()).max(0).unsigned_abs());
-        self.free.fetch_add(bytes.cast_signed(), Relaxed);
-        bytes > 0
+        let cache = &mut shard.cache;
+        let has_gathered = cache.free_bytes() == 0 && cache.gather_spare();
+        let bytes = cache.give_up(COLLECTED_BYTES);
+        // Writes must not find the node full meanwhile.
+        let due = (self.available() + bytes.cast_signed() - WORKING_BYTES)
+            .max(0)
+            .unsigned_abs();
+        let repay = |deferred: usize| Some(deferred.saturating_sub(due));
+        let repaid = self
+            .deferred
+            .fetch_update(Relaxed, Relaxed, repay)
+            .map_or(0, |deferred| deferred.min(due));
+        self.free
+            .fetch_add(bytes.cast_signed() - repaid.cast_signed(), Relaxed);
+        has_gathered || bytes > 0
     }
 
     /// Whether room that is not needed at once should be made later, since it would now cost strings that fit on flash.

@@ -3,8 +3,8 @@ use fulmar_engine::{Cache, Config, Expiry, KeyHasher, Time};
 use super::*;
 
 impl Held for Cache {
-    fn engine(&mut self, place: usize) -> Option<&mut Cache> {
-        (place == 0).then_some(self)
+    fn engine(&mut self, _: usize) -> Option<&mut Cache> {
+        Some(self)
     }
 }
 
@@ -44,21 +44,30 @@ fn a_shard_with_nothing_to_evict_is_not_shrinking() {
 }
 
 #[test]
-fn nothing_is_evicted_for_what_is_free_in_a_shard_in_use() {
-    let config = || Config::new(8 << 20, KeyHasher::new([1, 2, 3, 4]));
-    let [mut full, empty] = [(); 2].map(|()| Cache::new(config()).expect("sane limits"));
-    for name in (0..10_000_u32).map(u32::to_le_bytes) {
-        let _ = full.set(&full.key(&name), &[7; 1_000], Expiry::Never, Time(0));
+fn a_deferred_limit_takes_the_gaps_between_items() {
+    let config = Config::new(64 << 20, KeyHasher::new([1, 2, 3, 4]));
+    let mut shard = crate::Shard::new(crate::ShardIndex(0), config, 1).expect("sane limits");
+    let cache = &mut shard.cache;
+    for name in (0..12_000_u32).map(u32::to_le_bytes) {
+        cache
+            .set(&cache.key(&name), &[7; 4_000], Expiry::Never, Time(0))
+            .expect("it fits");
     }
-    let budget = Budget::new(0, 2, Eviction::Lru);
-    let mut debt = Charge::new(Account::Commands, &budget);
-    budget.observe(1, &empty);
-    for (owed, evicts) in [(6 << 20, false), (10 << 20, true)] {
-        let before = full.victims_count();
-        debt.set(owed);
-        while budget.repay(2, &mut full) {}
-        assert_eq!(full.victims_count() > before, evicts);
+    for name in (0..12_000_u32)
+        .filter(|number| number % 4 > 0)
+        .map(u32::to_le_bytes)
+    {
+        cache.delete(&cache.key(&name), Time(0));
     }
+    let budget = Budget::new(64 << 20, 1, Eviction::Lru);
+    budget.free.store(0, Relaxed);
+    budget.set_deferring(true);
+    budget.set_limit(16 << 20);
+    while budget.repay_deferred(&mut shard) {
+        assert!(budget.available() >= 0);
+    }
+    budget.set_deferring(false);
+    assert_eq!((shard.cache.len(), budget.available() >= 0), (3_000, true));
 }
 
 #[test]
