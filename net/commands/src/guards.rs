@@ -20,6 +20,9 @@ use crate::table::CommandId;
 /// A key of another node that a client watches, and its version then.
 pub type WatchedKey = (Box<[u8]>, Box<[u8]>);
 
+/// By how much the deadlines of a key's copies may differ.
+const DEADLINE_SKEW_MS: u64 = 250;
+
 /// A version that no key has.
 pub(crate) const UNKNOWN_VERSION: &[u8] = b"unknown";
 
@@ -133,16 +136,50 @@ fn hold(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> bool {
     })
 }
 
+fn without_mark(version: &[u8]) -> Option<&[u8]> {
+    (version.strip_suffix(CHECKED_MARK)).or_else(|| version.strip_suffix(WRITTEN_MARK))
+}
+
+/// Whether a guard may have to compare its key's value.
+pub(crate) fn compares_value(guard: &[&[u8]]) -> bool {
+    without_mark(guard[4]).is_some()
+}
+
 fn is_unchanged(now: &[u8], watched: &[u8]) -> bool {
-    let (watched, parts_count) = match watched
-        .strip_suffix(CHECKED_MARK)
-        .or(watched.strip_suffix(WRITTEN_MARK))
-    {
-        Some(checked) => (checked, 2),
-        None => (watched, 1),
+    let checked = without_mark(watched);
+    let [now, watched] = [now, checked.unwrap_or(watched)]
+        .map(|version| Vec::from_iter(version.split(|&byte| byte == b'/')));
+    let is_same_value = match (&now[1..], &watched[1..]) {
+        ([digest, deadline], [old_digest, old_deadline]) => {
+            let deadlines = integer(deadline).ok().zip(integer(old_deadline).ok());
+            digest == old_digest
+                && deadlines.is_some_and(|(new, old)| new.abs_diff(old) <= DEADLINE_SKEW_MS)
+        }
+        _ => false,
     };
-    let [now, watched] = [now, watched].map(|version| version.split(|&byte| byte == b'/'));
-    now.zip(watched)
-        .take(parts_count)
-        .any(|(now, watched)| now == watched)
+    now[0] == watched[0] || checked.is_some() && is_same_value
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_unchanged;
+
+    #[test]
+    fn only_a_checked_version_passes_by_value_and_deadline() {
+        for (watched, passes) in [
+            ("7-0", true),
+            ("7-0!", true),
+            ("6-0/ab/5000", false),
+            ("6-0/ab/5100=", true),
+            ("6-0/ab/9000=", false),
+            ("6-0/cd/5000!", false),
+            ("6-0!", false),
+        ] {
+            assert_eq!(
+                is_unchanged(b"7-0/ab/5000", watched.as_bytes()),
+                passes,
+                "{watched}"
+            );
+        }
+    }
 }

@@ -8,6 +8,8 @@ use fulmar_engine::Key;
 
 /// Two seconds: enough for a failover at another of its nodes, and less than writes wait. A node that stalls has no ticks.
 const RESERVED_TICKS: u8 = 20;
+/// Four seconds: longer than a stalled node goes on with a transaction.
+const UNFINISHED_TICKS: u8 = 40;
 
 /// Those of one shard.
 #[derive(Default)]
@@ -62,9 +64,9 @@ impl Reservations {
             .retain(|one| (one.range, one.owner) != (range, owner));
     }
 
-    /// Lets the write of a key count as unfinished, at most for as long as a reservation lasts. No command waits for it.
+    /// Lets the write of a key count as unfinished for a while. No command waits for it.
     pub fn begin_write(&mut self, key: &Key<'_>, owner: u64) {
-        let ticks_left = RESERVED_TICKS;
+        let ticks_left = UNFINISHED_TICKS;
         self.written
             .insert(key.hash(), UnfinishedWrite { owner, ticks_left });
     }

@@ -151,13 +151,13 @@ def a_late_part_overwrites_nothing(context):
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def a_new_primary_executes_its_part_if_the_values_are_the_same(context):
     with Cluster(context, 3) as cluster:
-        # The node with the lowest id goes first.
-        first, victim, entry = sorted(cluster.nodes, key=lambda node: node.call("CLUSTER", "MYID"))
+        first, victim, entry = cluster.nodes
         slow_key, tag = cluster.key_of(first), cluster.key_of(victim)
         string, fields, missing = (f"{{{tag}}}{number}" for number in range(3))
         entry.call("SET", string, 1, "EX", 100)
         entry.call("HSET", fields, "a", 1)
-        with slow_transaction(entry, (slow_key, string, fields, missing), slow_key, ("INCR", string)) as link:
+        # The push makes the victim's part wait for the slow one.
+        with slow_transaction(entry, (slow_key, string, fields, missing), slow_key, ("INCR", string), ("RPUSH", missing, 1)) as link:
             victim.kill()
             equal(link.reply()[1], 2, "INCR")
 

@@ -22,6 +22,8 @@ impl FormatLevel {
     pub const SHARES: Self = Self::RECEIPTS;
     /// Release 0.4: late copies and invalidations are merged.
     pub const MERGES: Self = Self(4);
+    /// A part of a transaction can check watched keys by their values.
+    pub const CHECKED_COMMITS: Self = Self::MERGES;
     /// Also shares with `CONFIRM replicas`.
     pub const CONFIRMATIONS: Self = Self::MERGES;
     /// The members' memory, and members that only vote.

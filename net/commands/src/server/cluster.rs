@@ -40,6 +40,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output"])
         .docs("3.0.0", "O(keys of its range)", "List this node's keys of a slot"),
     read(("cluster|keyversion", 3), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO"])), guards::reply_version)
+        .reads_strings(|_| true)
         .syntax("key")
         .ruled_like("cluster|setslot")
         .docs(FULMAR, "O(1)", "Between nodes: tell the version of a key that a client watches"),
@@ -48,6 +49,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .ruled_like("cluster|setslot")
         .docs(FULMAR, "O(1)", "Between nodes: let writes to a key's range wait for a transaction"),
     write(("cluster|release", 5), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, guards::release)
+        .reads_strings(guards::compares_value)
         .syntax("key owner version")
         .ruled_like("cluster|setslot")
         .docs(FULMAR, "O(1)", "Between nodes: end a reservation as its transaction is executed"),

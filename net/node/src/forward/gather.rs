@@ -78,7 +78,7 @@ pub(crate) struct Gather {
     commands: Vec<Whole>,
     /// So many of the first are not the client's, and their replies are left out.
     hidden_count: usize,
-    /// So many of the first check watched keys. One part with such a check goes first, so that nothing is executed if it fails.
+    /// So many of the first check watched keys. Their part goes first, so that nothing is executed if that fails.
     pub(crate) deciding_count: usize,
     /// It checks watched keys without reservations, which is right only while one node has all its keys.
     pub(crate) is_for_one_node: bool,

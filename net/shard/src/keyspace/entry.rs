@@ -131,8 +131,8 @@ impl<'s, 'k> Entry<'s, 'k> {
         self.shard.replica.is_some()
     }
 
-    /// In a cluster, a text that changes with each write of its value or deadline. If only this node knows that text, a slash
-    /// follows, and one that each copy of the value has.
+    /// In a cluster, a text that changes with each write of its value or deadline. If only this node knows that text, a digest
+    /// and the deadline in Unix milliseconds follow, each behind a slash. Other copies have about the same.
     pub fn version(&mut self) -> Result<String, CommandError> {
         let Some(item) = self.shard.cache.peek(&self.key, self.now.time) else {
             let Shard {
@@ -141,7 +141,7 @@ impl<'s, 'k> Entry<'s, 'k> {
             let version = replica
                 .as_mut()
                 .map_or(0, |one| one.absent_keys.version(&self.key, random.next()));
-            return Ok(format!("missing-{version:x}/missing"));
+            return Ok(format!("missing-{version:x}/missing/0"));
         };
         let deadline = item.deadline().map_or(0, |at| at.0);
         if item.stamp().is_some() || item.string().is_none() {
@@ -152,9 +152,14 @@ impl<'s, 'k> Entry<'s, 'k> {
             let mark = if has_expired_field { "-" } else { "" };
             return Ok(format!("{:x}{mark}", item.stamp().map_or(0, u128::from)));
         }
+        let unix_ms = item.deadline().map_or(0, |at| {
+            self.now
+                .unix_ms
+                .saturating_add_unsigned(at.0.saturating_sub(self.now.time.0))
+        });
         let digest = match item.is_ready() {
             true => format!(
-                "/{:x}",
+                "/{:x}/{unix_ms}",
                 KeyHasher::new(DIGEST_SEEDS).hash(&item.value().to_vec())
             ),
             false => String::new(),

@@ -3,9 +3,9 @@
 //! ```text
 //! WATCH   reads the versions of other nodes' keys
 //! EXEC    1. node by node, in the order of their ids: check the versions, and reserve the watched and written ranges
-//!         2. at one node with a watched key: release these, and execute its part; if a check has failed, only release at all
-//!         3. the same at the other nodes
-//!         4. end the writes of watched keys; a WATCH before that fails, since its client may have seen only some parts
+//!         2. at all of them: release these, and execute the node's part; if a check has failed, only release.
+//!            A node that has all watched keys goes first
+//!         3. end the writes of watched keys; a WATCH before that fails, since its client may have seen only some parts
 //! ```
 //! That is two-phase locking, and the order prevents deadlocks. If one node has all keys, it does all steps at once.
 //! A node that has lost its reservations, by a stall or a failover, executes its part only if its watched keys still have their values.
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range as Places;
 
 use fulmar_cluster::Time;
-use fulmar_cluster::{NodeId, Range, RangeSet};
+use fulmar_cluster::{FormatLevel, NodeId, Range, RangeSet};
 use fulmar_commands::table::{CommandId, Keys};
 use fulmar_commands::{CHECKED_MARK, Transaction, WRITTEN_MARK, WatchedKey};
 use fulmar_protocol::resp::{Token, next_token, next_value};
@@ -184,6 +184,8 @@ pub(crate) struct Guards {
     /// The watched keys that it writes.
     written: BTreeSet<Box<[u8]>>,
     is_on_one_node: bool,
+    /// All nodes understand marks behind versions.
+    has_marks: bool,
 }
 
 impl Guards {
@@ -223,6 +225,7 @@ impl Guards {
         Self {
             owner: (random >> 1).to_string(),
             is_on_one_node: is_on_one_node && by_node.len() == 1 || view.sole_owner().is_some(),
+            has_marks: view.topology().format_level() >= FormatLevel::CHECKED_COMMITS,
             by_node,
             written,
         }
@@ -236,12 +239,14 @@ impl Guards {
     pub(super) fn begin(&self, gather: &mut Gather) {
         let (watched, unwatched): (Vec<_>, Vec<_>) =
             (self.by_node.values().flatten()).partition(|(_, version)| !version.is_empty());
-        if !self.is_on_one_node && !Bug::CommitsUnchecked.is_on() {
+        let watches = |keys: &&Vec<WatchedKey>| keys.iter().any(|(_, version)| !version.is_empty());
+        let can_decide_alone = self.by_node.values().filter(watches).count() == 1;
+        if can_decide_alone && !self.is_on_one_node && !Bug::CommitsUnchecked.is_on() {
             gather.deciding_count = watched.len();
         }
         for (key, version) in watched.into_iter().chain(unwatched) {
             let version = match () {
-                () if self.is_on_one_node => version.to_vec(),
+                () if self.is_on_one_node || !self.has_marks => version.to_vec(),
                 () if version.is_empty() || Bug::CommitsUnchecked.is_on() => Vec::new(),
                 () if self.written.contains(key) => [version, WRITTEN_MARK].concat(),
                 () => [version, CHECKED_MARK].concat(),
