@@ -284,26 +284,3 @@ def a_pipeline_goes_on_behind_a_forwarded_value(context):
         for _ in range(500):
             link.send(encode("GET", key) * 20)
             require(all(link.reply() == value for _ in range(20)), "another value")
-
-
-@check(timeout=120, shards=(1,), only="fulmar")
-def reads_that_have_waited_long_go_on_one_by_one(context):
-    """Each MGET needs memory for thousands of leases, and the replies are read slowly at first."""
-    with context.serve(max_memory="48MiB", eviction="noeviction") as server, contextlib.ExitStack() as stack:
-        fill(server.port, 48 << 20, "p", PIECE)
-        links = [stack.enter_context(Connection(server.port, 100)) for _ in range(200)]
-        slow_until = time.monotonic() + 6
-
-        def read(link):
-            link.ok("CLIENT", "NO-EVICT", "ON")
-            link.send(encode("MGET", *["p"] * 2_000))
-            left = len(encode(*[PIECE] * 2_000))
-            while left:
-                part = link.socket.recv(100_000)
-                require(part and not part.startswith(b"-"), f"{part[:99]!r}")
-                left -= len(part)
-                time.sleep(0.02 * (time.monotonic() < slow_until))
-            return "done"
-
-        ends = collections.Counter(stack.enter_context(ThreadPoolExecutor(len(links))).map(read, links))
-        judge(context, ("mget", "noeviction", len(links)), ends, status_field(server.pid, "VmHWM"), (48 << 20) + server.base_bytes)

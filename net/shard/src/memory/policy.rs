@@ -341,11 +341,12 @@ impl Budget {
         {
             return Err(self.wait(transit, WAIT_MS_MAX, now));
         }
+        // Leases end by themselves, so they are worth waiting for.
+        let has_leases = now.0 < self.leases_awaited_until.load(Relaxed);
+        let full_wait_ms = if has_leases { WAIT_MS_MAX } else { 0 };
         // Those who wait keep their buffers, and these already take more than can be made up for.
         if self.limit_overdraft(held) == Err(Shortage::Full) {
-            // But leases end by themselves.
-            let is_passing = now.0 < self.leases_awaited_until.load(Relaxed);
-            return Err(self.wait(transit, if is_passing { WAIT_MS_MAX } else { 0 }, now));
+            return Err(self.wait(transit, full_wait_ms, now));
         }
         let may_go_on =
             all_bytes <= limit / 8 || others_bytes <= limit / 3 && transit.take_turn(self, now);
@@ -355,7 +356,9 @@ impl Budget {
                 Ok(())
             }
             // Nobody has anything that the client could wait for.
-            Some(Err(Shortage::Full)) if others_bytes == 0 => Err(self.wait(transit, 0, now)),
+            Some(Err(Shortage::Full)) if others_bytes == 0 => {
+                Err(self.wait(transit, full_wait_ms, now))
+            }
             _ => Err(self.wait(transit, WAIT_MS_MAX, now)),
         }
     }
@@ -380,7 +383,7 @@ impl Budget {
     }
 
     /// Reads that have waited long go on one by one. All at once would exceed the fixed base.
-    fn may_lease_late(&self, transit: &Transit, now: Time) -> bool {
+    pub(super) fn may_lease_late(&self, transit: &Transit, now: Time) -> bool {
         let take_turn = |last| (now.0 >= last + TURN_MS).then_some(now.0);
         transit
             .waits_since

@@ -151,3 +151,14 @@ fn a_full_node_admits_some_clients_and_keeps_the_place_of_one_that_leaves() {
     clients.clear();
     assert_eq!(budget.charged_bytes(), rest.bytes());
 }
+
+#[test]
+fn reads_that_have_waited_long_for_leases_go_on_one_by_one() {
+    let (budget, mut transit) = (
+        Budget::new(64 << 20, 1, Eviction::Never),
+        Transit::default(),
+    );
+    transit.waits_since = Some(Time(0));
+    let goes_on = [4_999, 5_000, 5_001, 5_200].map(|ms| budget.may_lease_late(&transit, Time(ms)));
+    assert_eq!(goes_on, [false, true, false, true]);
+}
