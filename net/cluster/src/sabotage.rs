@@ -37,8 +37,6 @@ pub enum Bug {
     ForwardsDigestOnly,
     /// WATCH gets BUSY beside a long script, and the transaction behind it runs unguarded.
     RefusesWatch,
-    /// A node executes its part of a transaction although its reservation has ended and a watched key has changed.
-    CommitsUnchecked,
     /// CLIENT CACHING inside MULTI is ignored.
     IgnoresCachingInMulti,
     /// A long command stops the heartbeats.

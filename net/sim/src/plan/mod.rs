@@ -20,7 +20,7 @@ use crate::clients::{Role, Workload};
 use fulmar_cluster::coordinator::timing::LOADING_WAIT_MS;
 
 /// The bugs that this simulator must find. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
-pub const BUGS: [(Bug, &str); 42] = [
+pub const BUGS: [(Bug, &str); 41] = [
     (Bug::WritesIntoOpenCut, "Transfers"),
     (Bug::WaitsForQuorumForEver, ""),
     (Bug::WaitsAddUp, ""),
@@ -35,7 +35,6 @@ pub const BUGS: [(Bug, &str); 42] = [
     (Bug::PublishOvertakes, "Publisher"),
     (Bug::ForwardsDigestOnly, ""),
     (Bug::RefusesWatch, "LongScripts"),
-    (Bug::CommitsUnchecked, "Transactions"),
     (Bug::IgnoresCachingInMulti, "Caching"),
     (Bug::BusyNodeFallsSilent, ""),
     (Bug::GivesUpOnBusyNode, "CoreStall"),

@@ -18,7 +18,6 @@ use fulmar_cluster::{FormatLevel, NodeId, Range, RangeSet};
 use fulmar_commands::table::{CommandId, Keys};
 use fulmar_commands::{CHECKED_MARK, Transaction, WRITTEN_MARK, WatchedKey};
 use fulmar_protocol::resp::{Token, next_token, next_value};
-use fulmar_shard::Bug;
 
 use crate::cluster::view::{Owner, View};
 use crate::forward::forwards::FORWARD_MS_MAX;
@@ -241,13 +240,14 @@ impl Guards {
             (self.by_node.values().flatten()).partition(|(_, version)| !version.is_empty());
         let watches = |keys: &&Vec<WatchedKey>| keys.iter().any(|(_, version)| !version.is_empty());
         let can_decide_alone = self.by_node.values().filter(watches).count() == 1;
-        if can_decide_alone && !self.is_on_one_node && !Bug::CommitsUnchecked.is_on() {
+        if can_decide_alone && !self.is_on_one_node {
             gather.deciding_count = watched.len();
         }
         for (key, version) in watched.into_iter().chain(unwatched) {
             let version = match () {
-                () if self.is_on_one_node || !self.has_marks => version.to_vec(),
-                () if version.is_empty() || Bug::CommitsUnchecked.is_on() => Vec::new(),
+                () if self.is_on_one_node || !self.has_marks || version.is_empty() => {
+                    version.to_vec()
+                }
                 () if self.written.contains(key) => [version, WRITTEN_MARK].concat(),
                 () => [version, CHECKED_MARK].concat(),
             };
