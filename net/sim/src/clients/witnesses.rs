@@ -23,12 +23,12 @@ pub(super) async fn write(client: &mut Client) -> Option<()> {
     connection.pipeline(&commands).await?;
     let mut are_saved = true;
     for machine in (0..setup.cores.len()).filter(|_| setup.snapshot_ms.is_some()) {
-        are_saved &= client
-            .connect_to(machine, Port::Resp)?
-            .call(command!["SAVE"])
-            .await?
-            .text()
-            == b"OK";
+        let mut saver = client.connect_to(machine, Port::Resp)?;
+        if setup.has_faulty_flash() {
+            // A snapshot waits that long for a flash disk that hangs.
+            saver.blocks_us = 20_000 * MS;
+        }
+        are_saved &= saver.call(command!["SAVE"]).await?.text() == b"OK";
     }
     client.scene.checkers().losses.written_at = are_saved.then(|| client.scene.kernel.now());
     Some(())
