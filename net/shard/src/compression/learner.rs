@@ -226,7 +226,7 @@ impl Learner {
             plan: state.plan.clone(),
             pressures,
             awaited,
-            margin_bytes: room.tight_bytes(self.budget.limit()) / 8 * 7,
+            margin_bytes: room.margin_bytes(self.budget.limit()) / 8 * 7,
             checks_writes: state.plan.is_some()
                 || awaited.is_some()
                 || pressures.contains(&Pressure::Refusing),

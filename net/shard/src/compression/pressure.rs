@@ -5,8 +5,11 @@ use fulmar_engine::{Cache, Effort, ShareId, ShareSet, Shares, Traffic};
 
 use crate::Budget;
 
-/// Memory gets short when less than this many percent would be free without compression, and stays so up to the second.
-const FREE_PERCENT: (usize, usize) = (20, 30);
+/// Memory gets short when less than this many percent would be free without compression. It stays so for ten percent more.
+const FREE_PERCENT: usize = 20;
+const LASTING_PERCENT: usize = 10;
+/// Before it has freed a page, a shard that begins to compress can take this much: for its tables, and for a page of each size.
+const START_BYTES: usize = 5 << 20;
 /// It is tight with less than this free for each shard, or this fraction of the limit.
 const TIGHT_BYTES: usize = 8 << 20;
 const TIGHT_DIVISOR: usize = 5;
@@ -109,13 +112,11 @@ impl<'a> Room<'a> {
 
     /// Whether the node or any share is short of memory.
     pub(super) fn is_short(&self, was_short: bool) -> bool {
-        let percent = if was_short {
-            FREE_PERCENT.1
-        } else {
-            FREE_PERCENT.0
+        let is_short = |free: usize, limit: usize| {
+            let free_min = (limit / 100 * FREE_PERCENT).max(self.start_bytes(limit))
+                + usize::from(was_short) * (limit / 100 * LASTING_PERCENT);
+            (free as u64) < self.saved + free_min as u64
         };
-        let is_short =
-            |free: usize, limit: usize| (free as u64) < self.saved + (limit / 100 * percent) as u64;
         is_short(self.free, self.budget.limit())
             || self
                 .shares
@@ -140,7 +141,9 @@ impl<'a> Room<'a> {
             && (is_share_tight || self.free + self.evictable < tight_bytes)
         {
             Pressure::Refusing
-        } else if is_share_tight || self.own_free < tight_bytes {
+        } else if self.free_of(share) < self.margin_bytes(self.shares[share].bytes_max)
+            || self.own_free < self.margin_bytes(self.budget.limit())
+        {
             Pressure::Evicting
         } else {
             Pressure::Short
@@ -163,7 +166,16 @@ impl<'a> Room<'a> {
         )
     }
 
-    pub(super) fn tight_bytes(&self, limit: usize) -> usize {
+    /// With less than this free, writes must not get ahead of compression.
+    pub(super) fn margin_bytes(&self, limit: usize) -> usize {
+        self.tight_bytes(limit).max(self.start_bytes(limit))
+    }
+
+    fn start_bytes(&self, limit: usize) -> usize {
+        (START_BYTES * self.budget.shards_count()).min(limit / 2)
+    }
+
+    fn tight_bytes(&self, limit: usize) -> usize {
         (TIGHT_BYTES * self.budget.shards_count()).min(limit / TIGHT_DIVISOR)
     }
 }
