@@ -35,8 +35,8 @@ def from_the_start_again_and_after_a_flush(context):
 
 @check(timeout=120, **ONCE)
 def of_many_sizes_into_many_shards(context):
-    lengths = [int(400 * 40 ** (number % 997 / 997)) for number in range(45_000)]
-    with context.serve(max_memory="192MiB", compression=None, shards=16) as server, Connection(server.port, 60) as link:
+    lengths = [int(200 * 80 ** (number % 997 / 997)) for number in range(45_000)]
+    with context.serve(max_memory="160MiB", compression=None, shards=16) as server, Connection(server.port, 60) as link:
         send_all(link, [("SET", f"page:{number}", value("one", number % 9_970, length)) for number, length in enumerate(lengths)])
         require(link.ok("DBSIZE") == len(lengths), f"{link.ok('DBSIZE')} keys are left")
 

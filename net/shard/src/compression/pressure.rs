@@ -8,8 +8,6 @@ use crate::Budget;
 /// Memory gets short when less than this many percent would be free without compression. It stays so for ten percent more.
 const FREE_PERCENT: usize = 20;
 const LASTING_PERCENT: usize = 10;
-/// Before it has freed a page, a shard that begins to compress can take this much: for its tables, and for a page of each size.
-const START_BYTES: usize = 5 << 20;
 /// It is tight with less than this free for each shard, or this fraction of the limit.
 const TIGHT_BYTES: usize = 8 << 20;
 const TIGHT_DIVISOR: usize = 5;
@@ -113,7 +111,7 @@ impl<'a> Room<'a> {
     /// Whether the node or any share is short of memory.
     pub(super) fn is_short(&self, was_short: bool) -> bool {
         let is_short = |free: usize, limit: usize| {
-            let free_min = (limit / 100 * FREE_PERCENT).max(self.start_bytes(limit))
+            let free_min = (limit / 100 * FREE_PERCENT).max(self.margin_bytes(limit))
                 + usize::from(was_short) * (limit / 100 * LASTING_PERCENT);
             (free as u64) < self.saved + free_min as u64
         };
@@ -166,13 +164,10 @@ impl<'a> Room<'a> {
         )
     }
 
-    /// With less than this free, writes must not get ahead of compression.
+    /// With less than this free, writes must not get ahead of compression. A shard that begins needs its part for tables and a page
+    /// of each size, before it has freed any. One more part is for the buffers of the writers that wait.
     pub(super) fn margin_bytes(&self, limit: usize) -> usize {
-        self.tight_bytes(limit).max(self.start_bytes(limit))
-    }
-
-    fn start_bytes(&self, limit: usize) -> usize {
-        (START_BYTES * self.budget.shards_count()).min(limit / 2)
+        (TIGHT_BYTES * (self.budget.shards_count() + 1)).min(limit / 2)
     }
 
     fn tight_bytes(&self, limit: usize) -> usize {
