@@ -23,6 +23,8 @@ pub enum Bug {
     IgnoresReceipts,
     /// A write does not close the open cut first, so a transaction may be in two.
     WritesIntoOpenCut,
+    /// A follower applies a transaction before its long values have arrived.
+    ReleasesBeforeLongValues,
     /// A write that an owner without a quorum has refused is sent again, after later commands.
     RepeatsRefusedWrites,
     /// Commands on a direct link overtake those on the detour that it replaces.

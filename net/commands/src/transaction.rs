@@ -338,18 +338,6 @@ impl Transaction {
             .any(|queued| queued.spec.may_take_long())
     }
 
-    /// The keys of those commands.
-    pub fn keys_that_may_take_long(&self) -> impl Iterator<Item = &[u8]> {
-        let commands = self
-            .may_take_long()
-            .then(|| self.commands())
-            .into_iter()
-            .flatten();
-        commands
-            .filter(|(spec, _)| spec.may_take_long())
-            .flat_map(|(spec, args)| Vec::from_iter(spec.keys_in(&args)))
-    }
-
     /// Whether it has a script or a command on all keys.
     pub fn has_whole_shards(&self) -> bool {
         self.queue

@@ -164,14 +164,6 @@ impl Node {
         self.process.cluster.as_ref()?.admin.status().waiting_for
     }
 
-    /// How often it took over from a sole primary while it was catching up.
-    pub fn inexact_failovers(&self) -> u64 {
-        self.process
-            .cluster
-            .as_ref()
-            .map_or(0, |shared| shared.admin.status().inexact_failovers)
-    }
-
     /// How many merges it has yet to send.
     pub fn merges_count(&self) -> u64 {
         self.process.merges_count()

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use fulmar_cluster::coordinator::timing::REPEAT_MS;
 use fulmar_cluster::{Range, RangeSet, Topology};
-use fulmar_engine::{Cache, Database, Lease, Time};
+use fulmar_engine::{Cache, Database, Key, Lease, Time};
 
 use crate::change::{Change, Consumer};
 use crate::replica::HeldWrites;
@@ -73,6 +73,14 @@ impl Locks {
         self.taken.iter().any(|Taken { lock, .. }| {
             lock.keys.contains(key) || lock.prefixes.iter().any(|prefix| key.starts_with(prefix))
         })
+    }
+
+    /// Whether a suspended command has written this key, and not logged that yet.
+    pub(crate) fn has_unlogged(&self, key: &Key<'_>) -> bool {
+        self.taken
+            .iter()
+            .filter_map(|one| one.writes.as_ref())
+            .any(|writes| writes.keys.contains(&key.hash()))
     }
 
     pub(crate) fn has_range(&self, range: Range) -> bool {

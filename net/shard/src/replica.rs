@@ -12,20 +12,23 @@ mod names;
 mod old_values;
 mod pieces;
 mod pins;
+mod recent_edits;
 mod store;
 mod whole;
 
 use fulmar_cluster::replication::{LogOffset, Replication, Stamp};
-use fulmar_cluster::{Range, Time};
+use fulmar_cluster::{FormatLevel, Range, Time};
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
 use fulmar_engine::{Cache, Item, Key, KeyHasher};
 use intent::{Hints, Intent};
 use old_values::OldValues;
 use pieces::Arriving;
 use pins::Pins;
+use recent_edits::RecentEdits;
 use std::cell::RefCell;
 
 pub(crate) use self::held_writes::UNLOGGED;
+use crate::memory::HeldChanges;
 use crate::{Cause, Change, Charge, Effect, Now, Shard};
 
 pub(crate) use held_writes::HeldWrites;
@@ -37,6 +40,9 @@ pub use store::ShardStore;
 const LARGE_WRITE_BYTES: usize = 4 << 20;
 /// An element of a collection takes a follower as long as this many bytes of a string.
 const ELEMENT_BYTES: usize = 512;
+
+/// A transaction's effects take at most about this fraction of the log, or they would push out its first entries.
+const TRANSACTION_LOG_DIVISOR: usize = 8;
 
 /// A shard's replication, and its state in the shard.
 pub(crate) struct Replica {
@@ -55,6 +61,12 @@ pub(crate) struct Replica {
     /// Set while a long command has the shard.
     pub(crate) held: Option<Box<HeldWrites>>,
     old_values: OldValues,
+    held_changes: HeldChanges,
+    recent_edits: RecentEdits,
+    /// The present command may write several keys.
+    is_transaction: bool,
+    /// Where it begins in the log.
+    command_at: LogOffset,
     pub(crate) absent_keys: absent_keys::AbsentKeys,
     /// The hash of the key that the present command has logged last.
     last_logged: Option<u64>,
@@ -80,6 +92,20 @@ impl Replica {
         self.command_bytes >= LARGE_WRITE_BYTES
     }
 
+    #[inline]
+    fn expect_several_keys(&mut self, are_several: bool) {
+        self.is_transaction = are_several;
+        self.replication.expect_several_keys(are_several);
+    }
+
+    /// Whether an effect might keep followers from getting its transaction whole, so that the value must be sent instead.
+    fn needs_value(&mut self, key: &Key<'_>, changes: &[u8], cache: &Cache, now: Now) -> bool {
+        let logged_bytes = self.replication.log_head().0 - self.command_at.0;
+        self.is_transaction
+            && (logged_bytes > (self.replication.log_bytes_max() / TRANSACTION_LOG_DIVISOR) as u64
+                || cache.has_flash() && self.recent_edits.note(key, changes.len(), cache, now.time))
+    }
+
     /// Appends a change to the log.
     #[inline(always)]
     pub(crate) fn log(&mut self, change: Change<'_>, cache: &mut Cache, now: Now) {
@@ -100,7 +126,8 @@ impl Replica {
             Change::Boundary => {
                 self.replication.begin_command();
                 (self.command_bytes, self.hints.is_next_building) = (0, false);
-                self.old_values.transaction_at = Some(self.replication.log_head());
+                self.command_at = self.replication.log_head();
+                self.expect_several_keys(true);
             }
             Change::Range(range) => self.absent_keys.forget_range(range.index()),
             Change::Event(..) | Change::AllShards => {}
@@ -146,7 +173,17 @@ impl Replica {
                 None
             }
             Effect::Short => self.replication.log_change(range, bytes, time).and(None),
-            Effect::Whole | Effect::Edited(None, _) => {
+            Effect::Edited(Some(before), changes)
+                if !self.needs_value(key, changes, cache, now) =>
+            {
+                self.command_bytes += changes.len();
+                let deadline = cache
+                    .peek_any(key, now.time)
+                    .and_then(|item| item.deadline());
+                let deadline = deadline.map(|deadline| Time(deadline.0));
+                (self.replication).log_effect(range, bytes, (before, changes), deadline, time)
+            }
+            Effect::Whole | Effect::Edited(..) => {
                 // A string that was fetched stays until it is sent, so that it goes with the rest of its transaction.
                 if cache.has_stub(key) && self.replication.followers().next().is_some() {
                     cache.want_value(key, now.time);
@@ -155,14 +192,6 @@ impl Replica {
                     .peek_any(key, now.time)
                     .map_or(0, |item| bytes_to_send(&item));
                 self.replication.log_change(range, bytes, time)
-            }
-            Effect::Edited(Some(before), changes) => {
-                self.command_bytes += changes.len();
-                let deadline = cache
-                    .peek_any(key, now.time)
-                    .and_then(|item| item.deadline());
-                let deadline = deadline.map(|deadline| Time(deadline.0));
-                (self.replication).log_effect(range, bytes, (before, changes), deadline, time)
             }
         };
         self.old_values
@@ -195,6 +224,10 @@ impl Shard {
             pins: Pins::default(),
             held: None,
             old_values: OldValues::new(),
+            held_changes: HeldChanges::default(),
+            recent_edits: RecentEdits::default(),
+            is_transaction: false,
+            command_at: LogOffset(0),
             absent_keys: absent_keys::AbsentKeys::default(),
             last_logged: None,
             command_bytes: 0,
@@ -230,6 +263,7 @@ impl Shard {
             stages,
             pins,
             old_values,
+            held_changes,
             former_labels,
             ..
         } = replica.as_deref_mut()?;
@@ -240,6 +274,7 @@ impl Shard {
             budget: budget.as_ref(),
             pins,
             old_values,
+            held_changes,
             receipts,
             hasher: *hasher,
             names,
@@ -318,7 +353,7 @@ impl Shard {
     #[inline]
     pub fn limit_to_one_key(&mut self) {
         if let Some(replica) = &mut self.replica {
-            replica.old_values.transaction_at = None;
+            replica.expect_several_keys(false);
         }
     }
 
@@ -333,11 +368,12 @@ impl Shard {
     #[inline(never)]
     fn keep_replicated_value(&mut self, key: &Key<'_>, now: Now) {
         if let Some(replica) = &mut self.replica
-            && let Some(at) = replica.old_values.transaction_at
+            && replica.is_transaction
+            && replica.replication.format_level() < FormatLevel::HOLDS
         {
             replica.old_values.keep(
                 (key, replica.labels.of(key.database())),
-                at,
+                replica.command_at,
                 &replica.replication,
                 &self.cache,
                 now.time,

@@ -168,7 +168,9 @@ impl Shard {
         };
         match replica.replication.role(range) {
             Role::Primary => !self.pauses(range, access),
-            Role::Replica => access == Access::ReadStale,
+            Role::Replica => {
+                access == Access::ReadStale && !replica.replication.has_partial_replicas()
+            }
             Role::Learner | Role::None => false,
         }
     }

@@ -39,6 +39,12 @@ impl Cache {
         self.fit_budget();
     }
 
+    /// Whether strings can go to flash.
+    #[inline]
+    pub fn has_flash(&self) -> bool {
+        self.flash.is_some()
+    }
+
     /// All zeros without flash.
     #[inline]
     pub fn flash_stats(&self) -> FlashStats {

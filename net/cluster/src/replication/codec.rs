@@ -61,6 +61,8 @@ const GAP: u8 = 31;
 const SWEEP: u8 = 32;
 const RECENCY: u8 = 33;
 const INVALIDATED: u8 = 34;
+const HOLD: u8 = 35;
+const RELEASE: u8 = 36;
 
 const ACK: u8 = 1;
 const START: u8 = 2;
@@ -234,6 +236,8 @@ impl EntrySink for EntryEncoder<'_> {
             | EntryKind::SyncEnd
             | EntryKind::LastWrite
             | EntryKind::Reached
+            | EntryKind::Hold
+            | EntryKind::Release
             | EntryKind::Fetched => {}
         }
     }
@@ -282,6 +286,8 @@ const fn kind_of(kind: &EntryKind<'_>) -> u8 {
         EntryKind::Invalidated { .. } => INVALIDATED,
         EntryKind::Sweep { .. } => SWEEP,
         EntryKind::Reached => REACHED,
+        EntryKind::Hold => HOLD,
+        EntryKind::Release => RELEASE,
         EntryKind::Fetched => FETCHED,
         EntryKind::Touch { .. } => TOUCH,
         EntryKind::Recency(_) => RECENCY,
@@ -403,6 +409,8 @@ pub fn decode_entry(
         }),
         RECENCY => give(EntryKind::Recency(EncodedRecency(decode_varint(input)?))),
         REACHED => give(EntryKind::Reached),
+        HOLD => give(EntryKind::Hold),
+        RELEASE => give(EntryKind::Release),
         FETCHED => give(EntryKind::Fetched),
         RECEIPT => give(EntryKind::Receipt(decode_receipt(input)?)),
         RECEIPTS_DROPPED => give(EntryKind::ReceiptsDropped {

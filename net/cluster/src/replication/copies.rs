@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::copy::{RangeCopy, State};
-use super::limits::{REFILLED_DIVISOR, REFILLED_MIN};
-use crate::{HomeTable, NodeId, RANGES_COUNT, Range, Seq, ShardIndex};
+use super::copy::{RangeCopy, Role, State};
+use super::limits::{PARTIAL_CHECKED_MS, REFILLED_DIVISOR, REFILLED_MIN};
+use crate::{HomeTable, NodeId, RANGES_COUNT, Range, RangeSet, Seq, ShardIndex, Time};
 
 /// The copies of all ranges at home on one core.
 #[derive(Debug)]
@@ -16,9 +16,13 @@ pub(super) struct Copies {
     /// By primary, so that the copies of a dead one get no turn.
     refills: BTreeMap<NodeId, Refill>,
     /// When the last item of a full sync came.
-    pub(super) filled_at: Option<crate::Time>,
+    pub(super) filled_at: Option<Time>,
     /// A primary has flushed all databases of one of them.
     pub(super) was_flushed: bool,
+    /// Those that may have parts of transactions.
+    torn: RangeSet,
+    /// Set while a replica may be torn or incomplete: when to look again.
+    partial_until: Option<Time>,
 }
 
 /// The outdated copies that one primary is to fill anew.
@@ -48,6 +52,8 @@ impl Copies {
             refills: BTreeMap::new(),
             filled_at: None,
             was_flushed: false,
+            torn: RangeSet::EMPTY,
+            partial_until: None,
         }
     }
 
@@ -92,9 +98,62 @@ impl Copies {
             return;
         };
         copy.begin_emptying();
+        self.note_partial(range);
         if !self.emptying.contains(&range) {
             self.emptying.push_back(range);
         }
+    }
+
+    pub(super) fn is_torn(&self, range: Range) -> bool {
+        self.torn.contains(range)
+    }
+
+    /// A copy gets parts of transactions.
+    pub(super) fn tear(&mut self, range: Range) {
+        self.torn.insert(range);
+        self.note_partial(range);
+    }
+
+    /// It has the rest of them, or it has become the primary.
+    pub(super) fn mend(&mut self, range: Range) {
+        self.torn.remove(range);
+    }
+
+    pub(super) fn mend_all(&mut self) {
+        self.torn = RangeSet::EMPTY;
+    }
+
+    fn note_partial(&mut self, range: Range) {
+        if self
+            .get(range)
+            .is_some_and(|copy| copy.role() == Role::Replica)
+        {
+            self.partial_until.get_or_insert(Time(0));
+        }
+    }
+
+    #[inline]
+    pub(super) fn has_partial_replicas(&self) -> bool {
+        self.partial_until.is_some()
+    }
+
+    #[inline]
+    pub(super) fn tick(&mut self, now: Time) {
+        if self.partial_until.is_some_and(|until| now >= until) {
+            self.find_partial_replicas(now);
+        }
+    }
+
+    /// O(ranges).
+    pub(super) fn find_partial_replicas(&mut self, now: Time) {
+        let is_partial = |copy: &RangeCopy| {
+            copy.role() == Role::Replica && (!copy.is_complete() || self.is_torn(copy.range))
+        };
+        self.partial_until = self
+            .list
+            .iter()
+            .any(is_partial)
+            .then(|| now.plus_ms(PARTIAL_CHECKED_MS));
     }
 
     /// Gives up a copy that its primary can't continue. A stale one may be the only other copy, so it waits for its turn.

@@ -51,6 +51,8 @@ pub(super) struct RangeCopy {
     pub(super) is_restored: bool,
     /// The latest write that its present primary has told of.
     pub(super) announced: Seq,
+    /// As a primary: the last write that may be a part of a transaction.
+    pub(super) last_transaction: Seq,
     /// Until it has reached this write, it lacks keys for which there was no room.
     lacks_room_until: Seq,
     /// Entries of the range before this place in the log are from an earlier life of the copy.
@@ -151,6 +153,7 @@ impl RangeCopy {
             seq: Seq(0),
             head: Seq(0),
             announced: Seq(0),
+            last_transaction: Seq(0),
             floor: Seq(0),
             saved_until: Seq(0),
             lacks_room_until: Seq(0),

@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut};
 
 use super::Replication;
 use super::sender::FollowerSender;
-use crate::{NodeId, Time};
+use crate::{FormatLevel, NodeId, Time};
 
 /// What precedes the batches of a cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +17,30 @@ pub struct Cut {
     pub is_exact: bool,
     /// The order of the databases, in an encoding that only the [`Store`](super::Store) knows.
     pub labels: u64,
+    /// From format level 4 on.
+    pub coverage: Option<Coverage>,
+}
+
+/// What a follower has of its primary's transactions, with all that it was sent. Of several ranges, the highest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Coverage {
+    /// All or nothing of each.
+    Whole,
+    /// Perhaps a part of one, whose rest comes next.
+    Split,
+    /// The same, but the rest may take long.
+    CatchingUp,
+    /// Anything, since it gets a full sync.
+    Filling,
+}
+
+impl Coverage {
+    const ALL: [Self; 4] = [Self::Whole, Self::Split, Self::CatchingUp, Self::Filling];
+
+    /// Whether the follower holds back what it is sent.
+    pub fn is_held(self) -> bool {
+        matches!(self, Self::Split | Self::CatchingUp)
+    }
 }
 
 impl Cut {
@@ -25,14 +49,19 @@ impl Cut {
         out.put_u32_le(self.batches_count);
         out.put_u8(self.is_exact.into());
         out.put_u64_le(self.labels);
+        out.extend(self.coverage.map(|coverage| coverage as u8));
     }
 
-    /// `None` if the bytes are too few.
+    /// `None` if the bytes are too few, or wrong.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         Some(Self {
             batches_count: bytes.try_get_u32_le().ok()?,
             is_exact: bytes.try_get_u8().ok()? != 0,
             labels: bytes.try_get_u64_le().ok()?,
+            coverage: match bytes.first() {
+                Some(&number) => Some(*Coverage::ALL.get(usize::from(number))?),
+                None => None,
+            },
         })
     }
 }
@@ -79,6 +108,25 @@ impl Replication {
             sender.add_to(&mut flow, &self.log, &self.limits);
         }
         flow
+    }
+
+    /// What a follower has with the batches so far; `None` if it can't hold any back.
+    pub fn coverage(&mut self, node: NodeId) -> Option<Coverage> {
+        let has_holds = self.format_level >= FormatLevel::HOLDS;
+        let senders = self
+            .senders
+            .iter_mut()
+            .filter(|one| has_holds && one.core().node == node);
+        senders
+            .map(|one| one.coverage(&self.copies, &self.log))
+            .max()
+    }
+
+    /// A follower holds back cuts, so missing acknowledgements don't mean that it has forgotten its sessions.
+    pub fn expect_no_acks(&mut self, now: Time) {
+        self.senders
+            .iter_mut()
+            .for_each(|one| one.expect_no_acks(now));
     }
 
     /// Whether the batches so far have all writes for a follower.

@@ -54,6 +54,7 @@ impl Replication {
             store,
             has_old_values: store.has_old_values(),
             has_flash: store.has_flash(),
+            has_unlogged: store.has_unlogged(),
             has_ages: store.has_ages() && self.format_level >= FormatLevel::RECENCY,
             is_for_cut,
             limits: &self.limits,
@@ -61,7 +62,8 @@ impl Replication {
             now,
         };
         let syncs = self.sync_permit.last;
-        let number = sender.poll(&context, &mut self.sync_permit, &mut self.keys, sink)?;
+        let (number, has_hold) =
+            sender.poll(&context, &mut self.sync_permit, &mut self.keys, sink)?;
         self.counts.full_syncs += self.sync_permit.last - syncs;
         Some(Header {
             epoch: self.epoch,
@@ -69,7 +71,7 @@ impl Replication {
             to: sender.to,
             session: sender.session,
             number,
-            group: 0,
+            group: has_hold.into(),
         })
     }
 
@@ -77,13 +79,6 @@ impl Replication {
     #[inline]
     pub fn has_transfers(&self) -> bool {
         self.senders.iter().any(FollowerSender::has_transfers)
-    }
-
-    /// The same for the value of one key.
-    pub fn is_transferring(&mut self, key: &[u8]) -> bool {
-        self.senders
-            .iter_mut()
-            .any(|sender| sender.is_transferring(key))
     }
 
     /// A command is about to replace or delete a key. If its value is being sent, that is pinned until it has arrived.

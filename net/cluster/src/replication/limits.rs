@@ -45,7 +45,11 @@ pub const WINDOW_BATCHES_MAX: usize = 64;
 pub const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// Most entries of a batch.
 pub const BATCH_ENTRIES_MAX: usize = 1_024;
-/// A batch goes on to the end of a command, so that a copy has all of its writes or none. It may exceed the bounds above by
+/// A buffer of held entries ends with the one that reaches this many bytes, so that little of it is unused.
+pub const HELD_RUN_BYTES: usize = 2 * 1024;
+/// While some replicas are partial, they are looked at this often.
+pub const PARTIAL_CHECKED_MS: u64 = 10;
+/// A batch goes on to the end of a command, so that a copy gets its writes together. It may exceed the bounds above by
 /// this factor for that.
 pub const BATCH_OVERRUN_FACTOR: usize = 3;
 /// What an element of a piece counts beside its bytes, since storing it takes the follower as long.

@@ -70,8 +70,9 @@ pub struct Log {
     head: u64,
     age_ms_max: u64,
     marks: VecDeque<(Time, u64)>,
-    /// `JOINED` and `SPARES` for the next entry.
+    /// The flags for the next entry.
     next_flags: u16,
+    transactions_end: u64,
 }
 
 /// Range, seq and the length of the key.
@@ -82,6 +83,9 @@ const FLUSHED: u16 = u16::MAX;
 const FLUSHED_DATABASE: u16 = 0xFE00;
 /// Set in a key's length: an effect follows the key.
 const EDITED: u16 = 1 << 15;
+/// Set in a range: its command may have written on other cores too.
+const SHARED: u16 = 1 << 11;
+const _: () = assert!(crate::RANGES_COUNT <= SHARED);
 /// Set in a range: a record stands in place of the key.
 const SWEPT: u16 = 1 << 12;
 /// Set in a range: the write does not make other values of its key wrong.
@@ -113,6 +117,7 @@ impl Log {
             age_ms_max,
             marks: VecDeque::new(),
             next_flags: 0,
+            transactions_end: 0,
         }
     }
 
@@ -193,10 +198,17 @@ impl Log {
         self.marks.push_back((now, offset));
     }
 
-    /// Notes that the next entry is of the same command as the last.
+    /// Notes that the next entry is a part of a transaction: of the last entry's if it `is_joined`, else of one on several cores.
     #[inline]
-    pub fn join_next(&mut self) {
-        self.next_flags |= JOINED;
+    pub(super) fn note_transaction(&mut self, is_joined: bool) {
+        self.next_flags |= if is_joined { JOINED } else { SHARED };
+        self.transactions_end = self.head + 1;
+    }
+
+    /// No entry from here on was noted so.
+    #[inline]
+    pub(super) fn transactions_end(&self) -> LogOffset {
+        LogOffset(self.transactions_end)
     }
 
     /// Notes that the next entry is no invalidation.
@@ -222,9 +234,9 @@ impl Log {
         u16::from_le_bytes([self.ring[place], self.ring[place + 1]])
     }
 
-    /// Whether the command of the entry at `offset` has other entries.
+    /// Whether the command of the entry at `offset` may have other entries.
     pub fn is_in_transaction(&self, offset: LogOffset) -> bool {
-        self.is_joined(offset)
+        self.flags_at(offset) & (JOINED | SHARED) != 0
             || self
                 .at(offset)
                 .is_some_and(|(_, next)| self.is_joined(next))
@@ -266,7 +278,7 @@ impl Log {
         }
         let header = &self.ring[place..place + HEADER_BYTES];
         let marked_range = u16::from_le_bytes([header[0], header[1]]);
-        let range = Range::from_index(marked_range & !(JOINED | DELETED | SPARES | SWEPT))
+        let range = Range::from_index(marked_range & !(JOINED | DELETED | SPARES | SWEPT | SHARED))
             .expect("it was appended as a range");
         let seq = header[2..10].try_into().expect("eight bytes");
         let length = u16::from_le_bytes([header[10], header[11]]);

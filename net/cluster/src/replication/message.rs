@@ -46,7 +46,8 @@ pub struct Header {
     /// Of a batch: its number in the session, from 1. Of control messages: the number of the last applied
     /// batch, which they acknowledge.
     pub number: u64,
-    /// Of control messages: the number of their group in the session, from 1. Of a batch: 0.
+    /// Of control messages: the number of their group in the session, from 1. Of a batch: 1 if it has a
+    /// [`Hold`](EntryKind::Hold), else 0.
     pub group: u64,
 }
 
@@ -187,6 +188,10 @@ pub enum EntryKind<'a> {
     Sweep { record: &'a [u8] },
     /// All writes up to `seq` are sent. The follower takes that as its position, and acknowledges it.
     Reached,
+    /// The range's changes in this batch and the following ones may be parts of transactions: don't apply them yet.
+    Hold,
+    /// With this batch, the range has whole transactions.
+    Release,
     /// All keys asked for with [`Control::Fetch`] up to the last [`Control::FetchEnd`] are sent.
     Fetched,
 }

@@ -14,6 +14,7 @@
 //! | a connection to a follower's core opens, closes | `handle_connected`, `handle_disconnected` |
 //! | it can take bytes | `poll_batch`, until it gives none |
 //! | messages of that core arrive | `begin_control`, `handle_control` for each message |
+//! | a sole primary's cut arrives | `begin_cut`, before its batches |
 //! | a batch of a primary's core arrives | `begin_batch`, `handle_entry` for each entry, `end_batch` |
 //! | that connection can take bytes | `poll_control`; when it closes, `handle_source_closed` |
 //! | a message of a merge arrives | `handle_merge` |
@@ -50,7 +51,7 @@ pub use codec::{
 };
 pub use confirmations::{Confirmation, Obstacle};
 pub use copy::Role;
-pub use cut::{Cut, Flow};
+pub use cut::{Coverage, Cut, Flow};
 pub use digest::{Digest, DigestWalk, NoDigest};
 pub use history::{Fork, History, PrimaryTerm};
 pub use lag::{Backlog, Lag, Unsaved};
@@ -70,5 +71,5 @@ pub use source::Verdict;
 pub use stamp::{Effect, Stamp};
 pub use state::{Counts, Replication, Write};
 pub use store::{
-    Elements, EncodedRecency, ItemHead, ItemView, Piece, Pinned, StageId, Store, Wanted,
+    Elements, EncodedRecency, HeldBytes, ItemHead, ItemView, Piece, Pinned, StageId, Store, Wanted,
 };

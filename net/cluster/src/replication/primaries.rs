@@ -3,9 +3,10 @@
 use super::copy::RangeCopy;
 use super::source::{ApplyContext, Source};
 use super::{
-    Address, ControlSink, Entry, EntryKind, Header, RemoteCore, Replication, Store, Verdict,
+    Address, ControlSink, Coverage, Entry, EntryKind, Header, HeldBytes, RemoteCore, Replication,
+    Store, Verdict,
 };
-use crate::{Bug, FormatLevel, NodeId, RangeSet, Time};
+use crate::{Bug, FormatLevel, NodeId, Range, RangeSet, Time};
 
 impl Replication {
     /// The cores of primaries that this core follows. They open the connections.
@@ -46,7 +47,7 @@ impl Replication {
             source.check_sequence(header, &mut is_new)
         };
         if is_new {
-            source.abort_stages(|_| true, store);
+            source.forget_unapplied(store);
             let is_of = |copy: &&mut RangeCopy| {
                 copy.source()
                     .is_some_and(|one| one.core == header.from.core)
@@ -55,7 +56,7 @@ impl Replication {
             copies.for_each(RangeCopy::end_session);
         }
         if verdict == Verdict::Apply {
-            source.begin(self.is_whole);
+            source.begin(self.is_whole, self.is_cut_held || header.group > 0);
             self.applying = Some(position);
         }
         verdict
@@ -67,17 +68,8 @@ impl Replication {
     /// Unless [`begin_batch`](Self::begin_batch) said so.
     pub fn handle_entry(&mut self, entry: &Entry<'_>, store: &mut dyn Store, now: Time) {
         let position = self.applying.expect("a batch was begun");
-        let mut context = ApplyContext {
-            can_merge: self.can_merge(),
-            concerns_merge: false,
-            copies: &mut self.copies,
-            log: &mut self.log,
-            touches: &mut self.touches,
-            store,
-            now,
-            may_ask: self.format_level >= FormatLevel::EFFECTS,
-        };
-        self.sources[position].apply(entry, &mut context);
+        let (sources, mut context) = self.sources_and_context(store, now);
+        sources[position].apply(entry, &mut context);
         if context.concerns_merge {
             match entry.kind {
                 EntryKind::Gap { part } => self.apply_gap_part(entry.range, part),
@@ -91,9 +83,79 @@ impl Replication {
         }
     }
 
-    /// Ends the batch.
-    pub fn end_batch(&mut self) {
-        self.applying = None;
+    /// Ends the batch, and applies what it has released.
+    #[inline]
+    pub fn end_batch(&mut self, store: &mut dyn Store, now: Time) {
+        if let Some(position) = self
+            .applying
+            .take()
+            .filter(|&at| self.sources[at].is_holding())
+        {
+            if !self.is_cut_held {
+                let (sources, mut context) = self.sources_and_context(store, now);
+                sources[position].release(&mut context);
+            }
+            self.limit_held(store, now);
+        }
+    }
+
+    /// The batches that follow belong to cuts with this coverage. All cores of the node must be told.
+    pub fn begin_cut(&mut self, coverage: Coverage, store: &mut dyn Store, now: Time) {
+        self.is_cut_held = coverage.is_held();
+        match coverage {
+            Coverage::Split | Coverage::CatchingUp => return,
+            Coverage::Whole => self.copies.mend_all(),
+            Coverage::Filling => Range::all().for_each(|range| self.copies.tear(range)),
+        }
+        let (sources, mut context) = self.sources_and_context(store, now);
+        sources
+            .iter_mut()
+            .for_each(|source| source.release(&mut context));
+        self.count_held(store);
+    }
+
+    /// Applies the largest held ranges until the others fit, so that bulk data does not tear a small queue beside it.
+    fn limit_held(&mut self, store: &mut dyn Store, now: Time) {
+        while !self.count_held(store) {
+            let (sources, mut context) = self.sources_and_context(store, now);
+            let all = sources
+                .iter_mut()
+                .filter_map(|source| Some((source.largest_held(context.copies)?, source)));
+            let Some(((_, range), source)) = all.max_by_key(|&(largest, _)| largest) else {
+                return;
+            };
+            source.tear(range, &mut context);
+        }
+    }
+
+    /// Tells the store what is held. False if that is too much.
+    pub(super) fn count_held(&mut self, store: &mut dyn Store) -> bool {
+        self.held_bytes = HeldBytes::default();
+        for bytes in self.sources.iter().flat_map(Source::held_bytes) {
+            self.held_bytes.buffered += bytes.buffered;
+            self.held_bytes.staged += bytes.staged;
+        }
+        store.set_held_bytes(self.held_bytes)
+    }
+
+    #[inline(always)]
+    fn sources_and_context<'a>(
+        &'a mut self,
+        store: &'a mut dyn Store,
+        now: Time,
+    ) -> (&'a mut [Source], ApplyContext<'a>) {
+        let context = ApplyContext {
+            can_merge: self.can_merge(),
+            is_cut_held: self.is_cut_held,
+            concerns_merge: false,
+            copies: &mut self.copies,
+            log: &mut self.log,
+            touches: &mut self.touches,
+            store,
+            now,
+            may_ask: self.format_level >= FormatLevel::EFFECTS,
+        };
+        (&mut self.sources, context)
     }
 
     /// Passes the messages for a primary's core to `sink`, and returns their header.

@@ -10,7 +10,8 @@ use super::sender::{FollowerSender, SyncPermit};
 use super::source::Source;
 use super::touches::Touches;
 use super::{
-    Address, CopyPosition, Effect, Limits, Log, LogEntry, LogKind, RemoteCore, Stamp, Store,
+    Address, CopyPosition, Effect, HeldBytes, Limits, Log, LogEntry, LogKind, RemoteCore, Stamp,
+    Store,
 };
 use crate::message::Position;
 use crate::{
@@ -42,6 +43,8 @@ pub struct Counts {
     pub writes_behind: u64,
     /// Ranges that went on here from a stale copy, such as a snapshot from before a crash.
     pub rolled_back_ranges: u64,
+    /// Ranges that went on here from a copy that may have parts of transactions.
+    pub torn_ranges: u64,
     /// Cached values that were dropped here because another node had deleted or replaced them.
     pub invalidated_keys: u64,
     /// Keys that were stored here from other nodes' late copies.
@@ -59,6 +62,7 @@ impl std::ops::AddAssign for Counts {
         self.full_syncs += other.full_syncs;
         self.writes_behind += other.writes_behind;
         self.rolled_back_ranges += other.rolled_back_ranges;
+        self.torn_ranges += other.torn_ranges;
         self.invalidated_keys += other.invalidated_keys;
         self.merged_keys += other.merged_keys;
         self.unmerged_keys += other.unmerged_keys;
@@ -79,6 +83,12 @@ pub struct Replication {
     pub(super) log: Log,
     /// Whether the present command has logged something; `None` before the first command.
     has_logged: Option<bool>,
+    /// It may write on other cores too, whose followers take over together.
+    is_command_shared: bool,
+    /// The last cut of its sole primary is held.
+    pub(super) is_cut_held: bool,
+    /// What the store was last told of that and other held changes.
+    pub(super) held_bytes: HeldBytes,
     pub(super) touches: Touches,
     pub(super) senders: Vec<FollowerSender>,
     pub(super) sources: Vec<Source>,
@@ -128,6 +138,9 @@ impl Replication {
                 limits.log_age_ms_max,
             ),
             has_logged: None,
+            is_command_shared: false,
+            is_cut_held: false,
+            held_bytes: HeldBytes::default(),
             touches: Touches::new(),
             senders: Vec::new(),
             sources: Vec::new(),
@@ -148,10 +161,16 @@ impl Replication {
         }
     }
 
-    /// Notes that a command, a script or a transaction begins. Followers get all of its writes in one batch.
+    /// Notes that a command, a script or a transaction begins. Followers apply all of its writes in one step.
     #[inline]
     pub fn begin_command(&mut self) {
-        self.has_logged = Some(false);
+        (self.has_logged, self.is_command_shared) = (Some(false), false);
+    }
+
+    /// Notes whether that command may write several keys, which may be on other cores.
+    #[inline]
+    pub fn expect_several_keys(&mut self, are_several: bool) {
+        self.is_command_shared = are_several && self.is_whole;
     }
 
     /// Notes that the next write is no invalidation: if it is discarded, other values of its key may stay.
@@ -232,6 +251,7 @@ impl Replication {
         for copy in self.copies.iter_mut().filter(|copy| !copy.is_primary()) {
             copy.set_empty();
         }
+        self.copies.find_partial_replicas(now);
         self.queue_answers();
         if cfg!(debug_assertions) {
             self.check_integrity();
@@ -248,9 +268,11 @@ impl Replication {
         copy.head = copy.seq;
         let (term, seq) = (copy.term, copy.seq);
         self.touches.note_write();
-        if (self.has_logged.as_mut()).is_some_and(|has_logged| std::mem::replace(has_logged, true))
-        {
-            self.log.join_next();
+        let is_joined = (self.has_logged.as_mut())
+            .is_some_and(|has_logged| std::mem::replace(has_logged, true));
+        if is_joined || self.is_command_shared {
+            copy.last_transaction = seq;
+            self.log.note_transaction(is_joined);
         }
         let copies = &mut self.copies;
         let entry = LogEntry { range, seq, kind };
@@ -353,6 +375,15 @@ impl Replication {
         for source in &mut self.sources {
             source.tick(&self.copies, now);
         }
+        self.copies.tick(now);
+        if self.held_bytes.total() > 0
+            && self
+                .sources
+                .iter()
+                .all(|one| one.held_bytes().next().is_none())
+        {
+            self.count_held(store);
+        }
         let is_emptying = self.empty_some(store);
         let wants_ages = (self.is_filling_others() || self.is_merging_items())
             && self.format_level >= FormatLevel::RECENCY;
@@ -393,6 +424,12 @@ impl Replication {
         if !Bug::IgnoresTerms.is_on() {
             self.copies.check_integrity();
         }
+    }
+
+    /// Whether some of its replicas are being filled anew, or may have parts of transactions. Clients must not read them.
+    #[inline]
+    pub fn has_partial_replicas(&self) -> bool {
+        self.copies.has_partial_replicas()
     }
 
     /// Whether its copies lack values for which there was no memory.

@@ -68,6 +68,22 @@ pub struct StageId(pub u32);
 #[derive(Clone, Debug, Default)]
 pub struct Pinned(pub Arc<()>);
 
+/// The memory of the changes that a follower holds back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HeldBytes {
+    /// On the heap.
+    pub buffered: usize,
+    /// In the [`Store`], as long values that have no key yet.
+    pub staged: usize,
+}
+
+impl HeldBytes {
+    /// Both together.
+    pub fn total(self) -> usize {
+        self.buffered + self.staged
+    }
+}
+
 /// When a value is needed that may be on flash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
@@ -98,6 +114,29 @@ pub trait Store {
 
     /// Whether the parts of a key's value can be read, if it has any. If not, they are fetched.
     fn want(&self, _range: Range, _key: &[u8], _wanted: Wanted) -> bool {
+        true
+    }
+
+    /// Whether a long command is at work. Its writes enter the log only at its end.
+    fn has_unlogged(&self) -> bool {
+        false
+    }
+
+    /// Whether such a command has written this key, whose value must therefore not be sent now.
+    fn is_unlogged(&self, _range: Range, _key: &[u8]) -> bool {
+        false
+    }
+
+    /// How long the changes that are being applied were on their way. Their times to live are shorter by this.
+    fn late_ms(&self) -> u64 {
+        0
+    }
+
+    /// Sets that time.
+    fn set_late_ms(&mut self, _ms: u64) {}
+
+    /// Counts all that this core holds back now. False if that is too much.
+    fn set_held_bytes(&mut self, _bytes: HeldBytes) -> bool {
         true
     }
 

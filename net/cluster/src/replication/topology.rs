@@ -15,7 +15,7 @@ use super::sender::FollowerSender;
 use super::source::Source;
 use super::{Address, PrimaryTerm, RemoteCore, Replication, Store};
 use crate::topology::{Copies, Member};
-use crate::{Epoch, NodeId, Range, RangeSet, Seq, ShardIndex, Term, Topology};
+use crate::{Epoch, NodeId, Range, RangeSet, Seq, ShardIndex, Term, Time, Topology};
 
 /// That of a cluster's founder, before which there were no writes.
 const FIRST_TERM: Term = Epoch(1);
@@ -63,6 +63,7 @@ impl Replication {
                 .iter_mut()
                 .for_each(FollowerSender::end_session);
         }
+        self.is_cut_held &= self.is_whole;
         self.sealed.clear();
         (self.applying, self.hearing) = (None, None);
         // An adopted branch is a new cluster, to which no node of the old one returns.
@@ -79,10 +80,14 @@ impl Replication {
         self.primary_ranges = RangeSet::EMPTY;
         for place in 0..self.copies.count() {
             let range = self.copies.at(place).range;
+            let is_torn = self.is_torn(self.copies.at(place));
             if self.assign(range, topology, has_skipped, store) {
+                self.counts.torn_ranges += u64::from(is_torn);
+                self.copies.mend(range);
                 promoted.insert(range);
             }
         }
+        self.copies.find_partial_replicas(Time(0));
         self.note_holders(topology);
         self.plan_merges();
         self.count_tracking();
@@ -127,6 +132,15 @@ impl Replication {
             }
             self.moved.remove(range);
         }
+    }
+
+    /// Whether a copy may have parts of transactions.
+    fn is_torn(&self, copy: &RangeCopy) -> bool {
+        self.copies.is_torn(copy.range)
+            || self.is_whole && copy.source().is_some() && !copy.is_complete()
+            || self.sources.iter().any(|one| {
+                Some(one.from) == copy.source() && one.misses_values(copy.range, copy.term)
+            })
     }
 
     /// Gives a copy its role. True if that begins a primary term.
@@ -317,12 +331,7 @@ impl Replication {
         wanted.sort_unstable_by_key(|from| from.core);
         wanted.dedup();
         for source in &mut self.sources {
-            let from = Some(source.from);
-            source.abort_stages(
-                |range| copies.get(range).and_then(RangeCopy::source) != from,
-                store,
-            );
-            source.forget_refusals();
+            source.handle_topology(copies, store);
         }
         self.sources.retain(|source| wanted.contains(&source.from));
         for from in wanted {

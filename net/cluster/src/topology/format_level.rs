@@ -34,6 +34,8 @@ impl FormatLevel {
     pub const ABSENCES: Self = Self::MERGES;
     /// Copies of hot keys have leases, and the increments of hot counters are combined.
     pub const LEASES: Self = Self::MERGES;
+    /// Followers hold back parts of transactions.
+    pub const HOLDS: Self = Self::MERGES;
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::MERGES;
 

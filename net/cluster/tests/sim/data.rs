@@ -572,7 +572,7 @@ impl Data {
             while !input.is_empty() {
                 decode_entry(&mut input, &mut apply).expect("it was encoded");
             }
-            replication.end_batch();
+            replication.end_batch(items, now);
             if has_items {
                 self.data_events.push(DataEvent::Applied {
                     from: header.from.core.node,

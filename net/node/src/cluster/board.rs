@@ -44,6 +44,8 @@ pub(crate) struct Outcome {
     pub(crate) positions: Vec<Position>,
     /// The ranges that go on from stale copies.
     pub(crate) rolled_back_ranges: u64,
+    /// Those that may have parts of transactions.
+    pub(crate) torn_ranges: u64,
     /// The ranges of which they had complete copies before.
     pub(crate) complete: RangeSet,
 }
@@ -94,6 +96,7 @@ impl Outcome {
         self.given_up += other.given_up;
         self.writes_behind += other.writes_behind;
         self.rolled_back_ranges += other.rolled_back_ranges;
+        self.torn_ranges += other.torn_ranges;
         self.complete.insert_all(&other.complete);
         self.positions.extend(other.positions);
     }
@@ -120,6 +123,7 @@ impl Work {
                 }
                 shard.install(topology, now);
                 outcome.writes_behind = counts(shard).writes_behind - before.writes_behind;
+                outcome.torn_ranges = counts(shard).torn_ranges - before.torn_ranges;
                 outcome.rolled_back_ranges =
                     counts(shard).rolled_back_ranges - before.rolled_back_ranges;
                 shard.resume_writes();

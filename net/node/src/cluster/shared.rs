@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -53,6 +53,8 @@ pub(crate) struct Shared {
     pub(crate) overloaded: BusyNodes,
     /// When replication last had much to do on some core.
     pub(crate) replicating_at: Counter,
+    /// The shards whose replicas must not be read for now.
+    pub(crate) partial_shards_count: AtomicI32,
     /// The members that the first core has to tell what they may have missed.
     pub(crate) news_due: Mutex<BTreeSet<NodeId>>,
     /// When the last `flush_all` that this node has announced was asked for.
@@ -105,6 +107,7 @@ impl Shared {
             busy: BusyNodes::default(),
             overloaded: BusyNodes::default(),
             replicating_at: Counter::default(),
+            partial_shards_count: AtomicI32::new(0),
             news_due: Mutex::default(),
             announced_flush: AtomicU64::new(0),
             member_view,

@@ -30,7 +30,8 @@ impl Control<'_> {
                 |old| !before.has_same_start(topology, old) || topology.branch().is_some();
             before.is_life_of(start.0, start.1) && before.sole_primary().is_some_and(is_gone)
         });
-        if self.process.incoming_cuts.note_installed(topology, start) && is_failover {
+        let was_inexact = self.process.incoming_cuts.note_installed(topology, start);
+        if was_inexact && is_failover || outcome.torn_ranges > 0 {
             status.inexact_failovers += 1;
             tracing::warn!(
                 "this node takes over before it had caught up, and may have parts of transactions"

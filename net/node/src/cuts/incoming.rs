@@ -9,14 +9,14 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 
-use fulmar_cluster::replication::{Cut, Header, Verdict};
+use fulmar_cluster::replication::{Coverage, Cut, Header, Verdict};
 use fulmar_cluster::{Epoch, Incarnation, NodeId, ShardIndex, Topology};
 use fulmar_shard::{Account, Budget, Buffer, Labels, Now, Shard};
 use smallvec::SmallVec;
 
 use super::outgoing::PART_BYTES_MAX;
 use crate::cluster::board::Work;
-use crate::link::replicate::apply_batch;
+use crate::link::replicate::{apply_batch, begin_cut};
 use crate::locks::lock;
 use crate::shards::token::Tokens;
 
@@ -91,7 +91,8 @@ struct State {
     is_paused: bool,
     /// Those of its last cut.
     labels: Option<Labels>,
-    /// With their queues, the shards are in a state that the primary had.
+    coverage: Option<Coverage>,
+    /// With their queues, the shards have all or nothing of each transaction.
     is_exact: bool,
     queues: Vec<Queue>,
 }
@@ -99,7 +100,13 @@ struct State {
 #[derive(Default)]
 struct Queue {
     labels: Option<Labels>,
-    batches: VecDeque<Batch>,
+    steps: VecDeque<Step>,
+}
+
+enum Step {
+    /// That of the following batches.
+    Coverage(Coverage),
+    Batch(Batch),
 }
 
 impl IncomingCuts {
@@ -134,18 +141,28 @@ impl IncomingCuts {
         if state.primary != Some(from) {
             return true;
         }
-        state.is_exact = cut.cut.is_exact;
-        let are_labels_new = state.labels.replace(cut.labels) != Some(cut.labels);
+        let coverage = cut.cut.coverage;
+        let is_held = coverage.is_some_and(Coverage::is_held);
+        if !is_held {
+            state.is_exact = cut.cut.is_exact || coverage == Some(Coverage::Whole);
+        }
+        let are_labels_new = !is_held && state.labels.replace(cut.labels) != Some(cut.labels);
+        if let Some(new) = coverage.filter(|&new| state.coverage.replace(new) != Some(new)) {
+            state
+                .queues
+                .iter_mut()
+                .for_each(|queue| queue.steps.push_back(Step::Coverage(new)));
+        }
         for batch in cut.batches.drain(..) {
             state.queues[batch.header.to.core.core.index()]
-                .batches
-                .push_back(batch);
+                .steps
+                .push_back(Step::Batch(batch));
         }
         for (index, queue) in (0..).map(ShardIndex).zip(&mut state.queues) {
             if are_labels_new {
                 queue.labels = state.labels;
             }
-            if (are_labels_new || !queue.batches.is_empty())
+            if (are_labels_new || !queue.steps.is_empty())
                 && !self.has_queued[index.index()].swap(true, SeqCst)
             {
                 wake(index);
@@ -171,6 +188,7 @@ impl IncomingCuts {
         let state = &mut *lock(&self.state);
         (state.primary, state.epoch, state.is_paused, state.labels) =
             (primary_of(topology), topology.epoch(), false, None);
+        state.coverage = None;
         state.is_exact &= topology.is_whole();
         state.primary == Some(own) && !std::mem::replace(&mut state.is_exact, true)
     }
@@ -182,30 +200,30 @@ impl IncomingCuts {
 
     /// When the next batch of a shard's queue was sent, and its length.
     pub(crate) fn peek(&self, shard: ShardIndex) -> Option<(u64, usize)> {
-        lock(&self.state).queues[shard.index()]
-            .batches
-            .front()
-            .map(|batch| (batch.sent_ms, batch.entries.len()))
+        match lock(&self.state).queues[shard.index()].steps.front()? {
+            Step::Batch(batch) => Some((batch.sent_ms, batch.entries.len())),
+            Step::Coverage(_) => None,
+        }
     }
 
-    /// Applies the next batch of a shard's queue. False if there is none.
+    /// Applies the next step of a shard's queue. False if there is none.
     pub(crate) fn apply_next(&self, shard: &mut Shard, now: Now) -> bool {
         if !self.has_queued(shard.index()) {
             return false;
         }
         let mut state = lock(&self.state);
         let queue = &mut state.queues[shard.index().index()];
-        let (labels, batch) = (queue.labels.take(), queue.batches.pop_front());
-        self.has_queued[shard.index().index()].store(!queue.batches.is_empty(), SeqCst);
+        let (labels, step) = (queue.labels.take(), queue.steps.pop_front());
+        self.has_queued[shard.index().index()].store(!queue.steps.is_empty(), SeqCst);
         drop(state);
-        self.apply(labels, batch, shard, now);
+        self.apply(labels, step, shard, now);
         true
     }
 
     /// Applies all that is queued for a shard.
     pub(crate) fn apply_queue(&self, shard: &mut Shard, now: Now) {
         let queue = self.take_queue(&mut lock(&self.state), shard.index());
-        self.apply(queue.labels, queue.batches, shard, now);
+        self.apply(queue.labels, queue.steps, shard, now);
     }
 
     /// Brings all held shards to the same cut, so that a read sees no part of a transaction.
@@ -222,7 +240,7 @@ impl IncomingCuts {
             .collect();
         drop(state);
         for (shard, queue) in queues {
-            self.apply(queue.labels, queue.batches, tokens.shard(shard), now);
+            self.apply(queue.labels, queue.steps, tokens.shard(shard), now);
         }
     }
 
@@ -234,22 +252,27 @@ impl IncomingCuts {
     fn apply(
         &self,
         labels: Option<Labels>,
-        batches: impl IntoIterator<Item = Batch>,
+        steps: impl IntoIterator<Item = Step>,
         shard: &mut Shard,
         now: Now,
     ) {
         if let Some(labels) = labels {
             shard.follow_labels(labels, now);
         }
-        for Batch {
-            header,
-            entries,
-            sent_ms,
-        } in batches
-        {
-            let late_ms = now.time.0.saturating_sub(sent_ms);
-            if apply_batch((&header, &entries), late_ms, shard, now) != Some(Verdict::Apply) {
-                lock(&self.state).is_exact = false;
+        for step in steps {
+            match step {
+                Step::Coverage(coverage) => begin_cut(coverage, shard, now),
+                Step::Batch(Batch {
+                    header,
+                    entries,
+                    sent_ms,
+                }) => {
+                    let late_ms = now.time.0.saturating_sub(sent_ms);
+                    if apply_batch((&header, &entries), late_ms, shard, now) != Some(Verdict::Apply)
+                    {
+                        lock(&self.state).is_exact = false;
+                    }
+                }
             }
         }
     }

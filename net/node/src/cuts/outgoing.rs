@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
-use fulmar_cluster::replication::{Address, BATCH_BYTES_MAX, Cut, Flow, Replication};
+use fulmar_cluster::replication::{Address, BATCH_BYTES_MAX, Coverage, Cut, Flow, Replication};
 use fulmar_cluster::{NodeId, ShardIndex, Time};
 use fulmar_protocol::node::{Encoder, Purpose};
 use fulmar_shard::{Account, Budget, Charge, Labels, Now, Placement, Shard, ShardStore};
@@ -42,6 +42,9 @@ pub(crate) struct OutgoingCuts {
     /// The shards that have yet to close that cut.
     open_count: AtomicUsize,
     is_wanted: AtomicBool,
+    /// A follower holds back cuts; an awaited one does so for the rest of a transaction.
+    is_held: AtomicBool,
+    is_split: AtomicBool,
     hurries_until_ms: AtomicU64,
     parts: Box<[Part]>,
 }
@@ -92,6 +95,7 @@ struct Stream {
     frames: Vec<u8>,
     batches_count: u32,
     is_exact: bool,
+    coverage: Option<Coverage>,
     /// The shard's count of changes at its last cut, and how many of them that cut has.
     changes_count: u64,
     writes_count: u64,
@@ -122,6 +126,8 @@ impl OutgoingCuts {
             number: Number::default(),
             open_count: AtomicUsize::new(0),
             is_wanted: AtomicBool::new(false),
+            is_held: AtomicBool::new(false),
+            is_split: AtomicBool::new(false),
             hurries_until_ms: AtomicU64::new(0),
             parts: (0..shards_count).map(part).collect(),
         }
@@ -135,6 +141,11 @@ impl OutgoingCuts {
     /// A client waits for replicas.
     pub(crate) fn hurry(&self, now: Time) {
         self.hurries_until_ms.store(now.0 + HURRIED_MS, Relaxed);
+    }
+
+    /// Whether writers should wait, so that a follower gets the rest of a transaction before the next one.
+    pub(crate) fn is_split(&self) -> bool {
+        self.is_split.load(Relaxed)
     }
 
     pub(crate) fn is_open_at(&self, shard: ShardIndex) -> bool {
@@ -210,6 +221,9 @@ impl OutgoingCuts {
         let mut pressure = Pressure::default();
         shard.replicate(now, |replication, _| {
             state.follow(replication);
+            if self.is_held.load(Relaxed) {
+                replication.expect_no_acks(now.cluster_time());
+            }
             for (&node, stream) in &mut state.streams {
                 let before = std::mem::replace(&mut stream.flow, replication.flow_to(node));
                 pressure.wants_cut |=
@@ -258,6 +272,13 @@ fn part_bytes_max(shard: &Shard) -> usize {
             .map_or(0, Replication::log_bytes_max)
             .clamp(PART_BYTES_MIN, PART_BYTES_MAX),
     }
+}
+
+/// That of a cut with these parts. A shard that does not know the follower or the new format level yet is catching up.
+fn coverage_of<'s>(parts: impl Iterator<Item = Option<&'s Stream>> + Clone) -> Option<Coverage> {
+    let all = parts.map(|one| one.filter(|one| one.is_included)?.coverage);
+    all.clone().flatten().next()?;
+    all.map(|one| one.unwrap_or(Coverage::CatchingUp)).max()
 }
 
 fn cores_of(node: NodeId, replication: &Replication) -> SmallVec<[Address; 4]> {
@@ -313,7 +334,8 @@ impl Stream {
             self.flow = replication.flow_to(node);
             cores.retain(|_| self.flow.has_news);
         }
-        self.is_exact = replication.has_sent_all(node);
+        (self.is_exact, self.coverage) =
+            (replication.has_sent_all(node), replication.coverage(node));
         !cores.is_empty() || self.flow.has_unread_log
     }
 }
@@ -330,12 +352,26 @@ pub(crate) struct CutLeader {
     /// The included and the awaited followers, as all shards know them. They are told again when that changes, and at `tells_all_at`.
     told: [SmallVec<[NodeId; 4]>; 2],
     tells_all_at: Time,
+    /// The followers that hold back their last cut.
+    held: BTreeMap<NodeId, Coverage>,
     rests_until: Time,
 }
 
 impl CutLeader {
     pub(crate) fn is_open(&self) -> bool {
         self.included.is_some()
+    }
+
+    /// Tells all shards whether writers should wait. True if that has changed.
+    pub(crate) fn publish_split(&self, cuts: &OutgoingCuts) -> bool {
+        if cuts.is_held.load(Relaxed) == self.held.is_empty() {
+            cuts.is_held.store(!self.held.is_empty(), Relaxed);
+        }
+        let [_, awaited] = &self.told;
+        let is_split = awaited
+            .iter()
+            .any(|node| self.held.get(node) == Some(&Coverage::Split));
+        cuts.is_split() != is_split && cuts.is_split.swap(is_split, Relaxed) != is_split
     }
 
     /// When the next cut is to begin, if one is wanted.
@@ -347,6 +383,7 @@ impl CutLeader {
         self.included
             .iter_mut()
             .for_each(|all| all.retain(|node| !broken.has(*node)));
+        self.held.retain(|&node, _| !broken.has(node));
         (self.is_owed, self.tells_all_at) = (true, Time(0));
         cuts.for_each_stream(true, |node, stream| {
             if broken.has(node) {
@@ -376,6 +413,8 @@ impl CutLeader {
         let mut flows = SmallVec::<[(NodeId, Flow); 16]>::new();
         cuts.for_each_stream(false, |node, stream| flows.push((node, stream.flow)));
         flows.sort_unstable_by_key(|&(node, _)| node);
+        self.held
+            .retain(|node, _| flows.iter().any(|(one, _)| one == node));
         let (mut included, mut awaited) = (SmallVec::new(), SmallVec::<[NodeId; 4]>::new());
         self.is_owed = false;
         for all in flows.chunk_by(|one, next| one.0 == next.0) {
@@ -442,6 +481,14 @@ impl CutLeader {
                 is_exact: streams()
                     .all(|one| one.is_some_and(|one| one.is_included && one.is_exact)),
                 labels: parts[0].labels.to_bits(),
+                coverage: coverage_of(streams()),
+            };
+            let releases = match cut.coverage.filter(|one| one.is_held()) {
+                Some(coverage) => {
+                    self.held.insert(node, coverage);
+                    false
+                }
+                None => self.held.remove(&node).is_some(),
             };
             may_rest &= cut.is_exact
                 && streams().flatten().map(|one| one.writes_count).sum::<u64>() >= BUSY_WRITES_MIN
@@ -449,7 +496,10 @@ impl CutLeader {
                     .flatten()
                     .all(|one| one.frames.len() <= KEPT_BYTES_MAX);
             let link = Remote::Node(node).link_for(Purpose::Replicate);
-            if let Some(out) = links.writer(link, now).filter(|_| cut.batches_count > 0) {
+            if let Some(out) = links
+                .writer(link, now)
+                .filter(|_| cut.batches_count > 0 || releases)
+            {
                 let mut encoder = Encoder::new(out);
                 let mut frame = encoder.cut();
                 cut.encode(frame.payload());

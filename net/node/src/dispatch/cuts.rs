@@ -92,6 +92,14 @@ impl Dispatcher<'_> {
         false
     }
 
+    /// Has all cores set their gates when a follower begins or ceases to hold back a part of a transaction.
+    pub(super) fn publish_split(&mut self) {
+        let nodes = self.nodes.as_ref().filter(|_| self.own == LEADER);
+        if nodes.is_some_and(|nodes| nodes.leader.publish_split(&self.process.outgoing_cuts)) {
+            (0..self.process.config.shards).for_each(|shard| self.note_written(ShardIndex(shard)));
+        }
+    }
+
     /// Sends the cut that is complete, and begins the next. Shards whose cores sleep are closed from here.
     pub(super) fn lead_cuts(&mut self, is_sole_primary: bool, own: &mut Tokens<'_>) {
         let (cuts, now) = (&self.process.outgoing_cuts, self.now().cluster_time());

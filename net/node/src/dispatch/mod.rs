@@ -160,6 +160,8 @@ pub(crate) struct Dispatcher<'n> {
     worker: ShardWorker,
     /// Until then, slow clients leave the core to replication.
     rests_until_ms: u64,
+    /// Its shard is counted among those whose replicas must not be read.
+    has_partial_replicas: bool,
     sync_pacer: Option<sync_pacer::SyncPacer>,
     pub(crate) held_replies: Vec<HeldReply>,
     pub(crate) confirmations: confirmations::Confirmations,
@@ -216,6 +218,7 @@ impl<'n> Dispatcher<'n> {
             slice_us: Cell::new(0),
             worker: ShardWorker::default(),
             rests_until_ms: 0,
+            has_partial_replicas: false,
             sync_pacer: None,
             held_replies: Vec::new(),
             confirmations: confirmations::Confirmations::default(),

@@ -3,9 +3,12 @@
 //! 1. Writes to a range wait while its replica is half of that time behind. The other half is for catching up.
 //! 2. A large write takes longer than that to send, so its reply is held until the replicas have it.
 //! 3. After a slow command, the clients that send such commands rest for as long, unless replication has nothing to do.
+//! 4. Writes wait while a replica holds back a part of a transaction.
+
+use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_cluster::replication::Replication;
-use fulmar_cluster::{Range, ShardIndex};
+use fulmar_cluster::{Range, RangeSet, ShardIndex};
 use fulmar_shard::Shard;
 
 use super::Dispatcher;
@@ -81,9 +84,26 @@ impl Dispatcher<'_> {
             .is_some_and(Replication::is_sole_primary);
         let pressure = is_sole_primary.then(|| self.report_to_leader(&mut tokens));
         self.lead_cuts(is_sole_primary, &mut tokens);
+        self.publish_split();
+        self.publish_partial_replicas(tokens.shard(self.own));
         self.settle_confirmations(tokens.shard(self.own));
         self.set_gate(tokens.shard(self.own), pressure.as_ref());
         has_reports
+    }
+
+    /// Has reads go to the primaries while this core's replicas must not be read.
+    fn publish_partial_replicas(&mut self, shard: &Shard) {
+        let are_partial = shard
+            .replication()
+            .is_some_and(Replication::has_partial_replicas);
+        if std::mem::replace(&mut self.has_partial_replicas, are_partial) != are_partial
+            && let Some(nodes) = &self.nodes
+        {
+            nodes
+                .shared()
+                .partial_shards_count
+                .fetch_add(if are_partial { 1 } else { -1 }, Relaxed);
+        }
     }
 
     fn set_gate(&mut self, shard: &Shard, pressure: Option<&Pressure>) {
@@ -92,12 +112,17 @@ impl Dispatcher<'_> {
             return;
         };
         let is_urgent = shard.has_many_old_values() || pressure.is_some_and(|one| one.is_urgent);
-        let backlog = nodes.backlog(
+        let mut backlog = nodes.backlog(
             replication,
             pressure.map(|one| &one.awaited[..]),
             is_urgent,
             now,
         );
+        if pressure.is_some_and(|one| !one.awaited.is_empty())
+            && self.process.outgoing_cuts.is_split()
+        {
+            backlog.lagging = Some(RangeSet::ALL);
+        }
         let (gate, last) = (&self.handle.gate, shard.last_large_write());
         if gate.set(&backlog, last, now) && self.waits.due(Wake::Cluster).is_some() {
             self.waits.wake_by(Wake::Cluster, now);

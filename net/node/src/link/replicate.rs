@@ -5,7 +5,7 @@ use fulmar_cluster::replication::limits::BATCH_BYTES_MAX;
 use fulmar_cluster::replication::{
     Address, ControlEncoder, EntryEncoder, HEADER_BYTES, Header, Replication,
 };
-use fulmar_cluster::replication::{Entry, Verdict, decode_entry};
+use fulmar_cluster::replication::{Coverage, Entry, Verdict, decode_entry};
 use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::node::{Encoder, PayloadEncoder, Purpose};
 use fulmar_shard::Writes;
@@ -168,14 +168,7 @@ pub(crate) fn apply_batch(
     shard: &mut Shard,
     now: Now,
 ) -> Option<Verdict> {
-    // The primary has had its reserve for these writes.
-    let budget = shard
-        .budget
-        .as_ref()
-        .filter(|budget| budget.is_full())
-        .cloned();
-    let _claim = budget.map(|budget| budget.claim(Writes::Storing(0), shard));
-    shard.replicate(now, |replication, store| {
+    apply_with(shard, now, |replication, store| {
         store.late_ms = late_ms;
         let verdict = replication.begin_batch(header, store);
         let (mut outcome, mut unfetched_bytes) = (Ok(()), entries.len());
@@ -187,9 +180,31 @@ pub(crate) fn apply_batch(
                 replication.handle_entry(entry, store, now.cluster_time());
             });
         }
-        replication.end_batch();
+        replication.end_batch(store, now.cluster_time());
         outcome.ok().map(|()| verdict)
     })?
+}
+
+/// Tells a shard the coverage of the next cuts, which may release what it holds.
+pub(crate) fn begin_cut(coverage: Coverage, shard: &mut Shard, now: Now) {
+    apply_with(shard, now, |replication, store| {
+        replication.begin_cut(coverage, store, now.cluster_time());
+    });
+}
+
+fn apply_with<R>(
+    shard: &mut Shard,
+    now: Now,
+    apply: impl FnOnce(&mut Replication, &mut ShardStore<'_>) -> R,
+) -> Option<R> {
+    // The primary has had its reserve for these writes.
+    let budget = shard
+        .budget
+        .as_ref()
+        .filter(|budget| budget.is_full())
+        .cloned();
+    let _claim = budget.map(|budget| budget.claim(Writes::Storing(0), shard));
+    shard.replicate(now, apply)
 }
 
 fn send_messages(from: Address, replication: &mut Replication, links: &mut Links, now: Time) {

@@ -214,6 +214,16 @@ fn run_slice<'n>(
     if let (Outcome::Failed, ReplyForm::Resp(_)) = (outcome, form) {
         dispatcher.count_error(&long.reply.bytes);
     }
+    if long.rest.is_none() && matches!(long.present, Rest::Handler(_)) {
+        let mut writes_count = 0;
+        shards
+            .tokens
+            .for_each(|shard| writes_count += shard.held_writes_count());
+        // Other writes need not wait for one large result, such as that of SUNIONSTORE.
+        if writes_count == 1 {
+            shards.tokens.for_each(Shard::limit_to_one_key);
+        }
+    }
     if let Some(locked) = &long.locked {
         locked.end_command(shards.tokens);
     } else {

@@ -1,6 +1,7 @@
 //! Decides which node executes a request: this one, another, or several. Some clients are redirected instead.
 
 use std::cmp::Ordering;
+use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_cluster::{NodeId, Range, Slot};
 use fulmar_commands::scan_cursor;
@@ -75,9 +76,11 @@ impl Client {
         &self,
         spec: &CommandSpec,
         args: &[&[u8]],
-        (mode, stays): (ClientMode, bool),
+        (mut mode, stays): (ClientMode, bool),
         nodes: &RemoteNodes<'_>,
     ) -> Attempt<Place> {
+        mode.reads_replicas =
+            mode.reads_replicas && nodes.shared().partial_shards_count.load(Relaxed) == 0;
         let route = |view: &View| route_in_cluster(spec, args, view, mode);
         let view = self.require_serving(spec.is_write(), route, nodes)?;
         let forwards_all = Bug::ForwardsClusterWrites.is_on();

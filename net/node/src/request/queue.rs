@@ -147,7 +147,7 @@ impl Client {
     /// Whether its queue is likely to give its shards back in the middle. The writes before that must not reach a replica alone.
     fn may_queue_pause(&self, context: &mut Context<'_, '_>) -> bool {
         let (dispatcher, queue) = (&*context.dispatcher, &self.transaction);
-        if !queue.writes() || queue.has_whole_shards() {
+        if !queue.writes() || queue.has_whole_shards() || !queue.may_take_long() {
             return false;
         }
         let mut count_of = |key| {
@@ -162,9 +162,12 @@ impl Client {
                     .len(),
             )
         };
+        // Any command can make a key large for a later one.
         let count: usize = queue
-            .keys_that_may_take_long()
-            .filter_map(&mut count_of)
+            .commands()
+            .map(|(spec, args)| {
+                args.len() + spec.keys_in(&args).filter_map(&mut count_of).sum::<usize>()
+            })
             .sum();
         count > dispatcher.host().brief_work_max() / 8
     }

@@ -15,6 +15,7 @@ mod balancer;
 mod charge;
 mod claim;
 mod clients;
+mod held_changes;
 mod policy;
 mod room;
 mod share_balance;
@@ -34,6 +35,7 @@ pub use self::charge::{Account, Buffer, Charge};
 pub use self::claim::Claim;
 use self::clients::ClientBytes;
 pub use self::clients::ClientCharge;
+pub(crate) use self::held_changes::HeldChanges;
 pub use self::policy::{
     Denial, Input, OVERDRAFT_BYTES_MAX, Purpose, UNASKED_BYTES_MAX, Writes, share_reserve_bytes,
 };
@@ -58,6 +60,8 @@ pub struct Budget {
     accounts: [AtomicUsize; Account::ALL.len()],
     /// What long commands, replies and messages take on their way, in buffers or in shards.
     in_transit: AtomicUsize,
+    /// What all shards hold back as followers.
+    held_changes: AtomicUsize,
     turn: Mutex<Turn>,
     clients: Mutex<ClientBytes>,
     /// When a connection was last seen that has waited too long.
@@ -97,6 +101,7 @@ impl Budget {
             is_deferring: AtomicBool::new(false),
             deferred: AtomicUsize::new(0),
             accounts: Default::default(),
+            held_changes: AtomicUsize::new(0),
             turn: Mutex::default(),
             clients: Mutex::default(),
             starving_at: AtomicU64::new(0),

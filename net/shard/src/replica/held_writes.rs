@@ -1,6 +1,6 @@
 //! The writes of a long command, which enter the log together at its end. So a replica has all of them or none.
 //!
-//! A value that is sent meanwhile has a stamp that no effect fits, so its follower asks for it again.
+//! Their values are not sent meanwhile, and have a stamp that no effect fits.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,8 @@ const VALUE_FACTOR: usize = 32;
 #[derive(Default)]
 pub(crate) struct HeldWrites {
     writes: Vec<(Database, Box<[u8]>, Held)>,
-    /// The hashes of the keys that they invalidate.
+    /// The hashes of their keys, and of those that they invalidate.
+    pub(crate) keys: BTreeSet<u64>,
     pub(super) invalidated: BTreeSet<u64>,
 }
 
@@ -68,12 +69,12 @@ impl HeldWrites {
             (_, Effect::Missing) => Some(Held::Other(Effect::Missing)),
         };
         if let Some(held) = held {
-            self.writes.pop_if(|(database, name, last)| {
-                is_same(*database, name)
-                    && matches!((last, &held), (Held::Edited(..), Held::Other(_)))
-            });
+            let replaces = matches!(held, Held::Other(_) | Held::Edited(Stamp::NONE, _));
+            self.writes
+                .pop_if(|(database, name, _)| replaces && is_same(*database, name));
             self.writes.push((key.database(), key.bytes().into(), held));
         }
+        self.keys.insert(key.hash());
         set_stamp(cache, key, Some(UNLOGGED));
     }
 }
@@ -84,6 +85,14 @@ impl Shard {
         self.replica
             .iter_mut()
             .for_each(|replica| _ = replica.held.get_or_insert_default());
+    }
+
+    /// The number of those writes so far.
+    pub fn held_writes_count(&self) -> usize {
+        self.replica
+            .as_ref()
+            .and_then(|one| one.held.as_ref())
+            .map_or(0, |held| held.writes.len())
     }
 
     /// Logs those writes, if there are any.
@@ -113,11 +122,7 @@ impl Shard {
                     };
                     let value_bytes = self.cache.footprint(&key, now.time).unwrap_or(0);
                     let pays = edits.len() <= BRIEF_EFFECT_BYTES.max(value_bytes / VALUE_FACTOR);
-                    // Pieces that are on their way may have some of the edits already.
-                    let fits = before != Some(UNLOGGED)
-                        && !replica
-                            .replication
-                            .is_transferring(&replica.names().of(&key));
+                    let fits = before != Some(UNLOGGED);
                     Effect::Edited(before.filter(|_| pays && fits), edits)
                 }
             };

@@ -1,4 +1,4 @@
-//! What short strings were before a transaction changed them.
+//! What short strings were before a transaction changed them. Only format levels below 4 need this, where followers hold nothing back.
 //!
 //! The log has only keys, and a value is read when its entry is sent. A follower that lags would so get one key of a
 //! transaction early, with an older entry of that key. Such an entry is sent with the old value instead. Here a
@@ -20,8 +20,6 @@ const PLACES_COUNT: usize = 2_048;
 const LOG_DIVISOR: usize = 4;
 
 pub(super) struct OldValues {
-    /// Where the present transaction begins in the log; `None` in a command on one key.
-    pub(super) transaction_at: Option<LogOffset>,
     /// By a key's hash: where the last entry of such a key ends.
     logged_until: [LogOffset; PLACES_COUNT],
     /// By the key's hash, mixed with its database's label, and by the place of the transaction.
@@ -46,7 +44,6 @@ pub(super) struct OldValue {
 impl OldValues {
     pub(super) fn new() -> Self {
         Self {
-            transaction_at: None,
             logged_until: [LogOffset(0); PLACES_COUNT],
             values: BTreeMap::new(),
             oldest_first: VecDeque::new(),

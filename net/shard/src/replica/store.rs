@@ -7,8 +7,8 @@ use arrayvec::ArrayVec;
 use fulmar_cluster::Range;
 use fulmar_cluster::replication::Receipts;
 use fulmar_cluster::replication::{
-    Elements, EncodedRecency, ItemHead, ItemView, LogOffset, MergeStore, Pinned, Replication,
-    StageId, Stamp, Store, Wanted, pass_entry,
+    Elements, EncodedRecency, HeldBytes, ItemHead, ItemView, LogOffset, MergeStore, Pinned,
+    Replication, StageId, Stamp, Store, Wanted, pass_entry,
 };
 use fulmar_engine::{Arrival, Cache, Expiry, Item, Key, KeyHasher, Recency, Time, probe};
 
@@ -18,8 +18,9 @@ use super::old_values::OldValues;
 use super::pieces::{Arriving, Source};
 use super::pins::Pins;
 use super::set_stamp;
-use crate::change::Consumers;
 use crate::change::effect::apply_effect;
+use crate::change::{Consumer, Consumers};
+use crate::memory::HeldChanges;
 use crate::prefetch::{PREFETCH_KEYS_MAX, prefetch_range};
 use crate::transfer::attributes::Encoded;
 use crate::transfer::{Assembler, ItemRecord, ValueCursor};
@@ -40,6 +41,7 @@ pub struct ShardStore<'s> {
     pub(super) budget: Option<&'s Arc<Budget>>,
     pub(super) pins: &'s mut Pins,
     pub(super) old_values: &'s OldValues,
+    pub(super) held_changes: &'s mut HeldChanges,
     pub(super) receipts: &'s mut Receipts,
     pub(super) hasher: KeyHasher,
     pub(super) names: Names,
@@ -231,6 +233,26 @@ impl Store for ShardStore<'_> {
                 .push((key.database(), key.bytes().into(), wanted));
         }
         item.is_ready()
+    }
+
+    fn has_unlogged(&self) -> bool {
+        self.consumers.locks.is_active()
+    }
+
+    fn is_unlogged(&self, range: Range, key: &[u8]) -> bool {
+        self.consumers.locks.has_unlogged(&self.key(range, key))
+    }
+
+    fn late_ms(&self) -> u64 {
+        self.late_ms
+    }
+
+    fn set_late_ms(&mut self, ms: u64) {
+        self.late_ms = ms;
+    }
+
+    fn set_held_bytes(&mut self, bytes: HeldBytes) -> bool {
+        self.held_changes.set(bytes, self.budget, self.cache)
     }
 
     fn read_old(

@@ -2,7 +2,7 @@
 //! lag.
 
 use fulmar_cluster::replication::{CopyPosition, Limits, RemoteCore, Role, Verdict, Write};
-use fulmar_cluster::{Epoch, NodeId, Range, Seq, ShardIndex};
+use fulmar_cluster::{Epoch, FormatLevel, NodeId, Range, Seq, ShardIndex};
 use fulmar_shard::{Access, Shard};
 
 use super::check::items;
@@ -802,8 +802,11 @@ fn answer(world: &mut World, from: RemoteCore, to: RemoteCore) {
 }
 
 /// Node 1 wrote after node 2 took over, and has asked node 2 for those keys. Also returns their last common position.
-fn rewinding() -> (World, CopyPosition) {
-    let mut world = pair(ROOMY);
+fn rewinding(format_level: FormatLevel) -> (World, CopyPosition) {
+    let mut world = pair(Sizes {
+        format_level,
+        ..ROOMY
+    });
     world.run(0, &[b"SET", b"{a}shared", b"1"]);
     world.settle();
     let shared = position_of(&world, 0);
@@ -824,7 +827,8 @@ fn rewinding() -> (World, CopyPosition) {
 /// A new topology may arrive at any moment and take the range from the primary that the copy was rewound for.
 #[test]
 fn what_a_rewind_has_undone_counts_no_longer() {
-    let (mut world, shared) = rewinding();
+    // At the newest level a rewind is held back, as far as there is memory for that.
+    let (mut world, shared) = rewinding(FormatLevel::RECEIPTS);
     let (from, to) = (core(2), core(1));
     assert_eq!(position_of(&world, 0).seq.0, shared.seq.0 + 1);
     assert!(world.send_batch(from, to), "its values");
@@ -838,7 +842,7 @@ fn what_a_rewind_has_undone_counts_no_longer() {
 /// The primary times out and repeats its offer; the batch that the first answer triggers arrives after the repeat.
 #[test]
 fn an_offer_repeated_while_its_answer_is_under_way_changes_nothing() {
-    let (mut world, _) = rewinding();
+    let (mut world, _) = rewinding(FormatLevel::NEWEST);
     let (from, to) = (core(2), core(1));
     assert!(world.send_batch(from, to), "its values");
     deliver(&mut world, from, to);

@@ -452,7 +452,7 @@ impl World {
         }
         self.on_core(to, |replication, store| {
             batch.for_each(|entry| replication.handle_entry(entry, store, time));
-            replication.end_batch();
+            replication.end_batch(store, time);
         });
     }
 

@@ -28,8 +28,6 @@ excuses! {
     Failover: "internals/cluster.md", "A failover loses the writes that the replica lacks.";
     LostRange: "tasks/cluster.md", "`lost` counts ranges that had no complete copy";
     IncompleteCopy: "internals/cluster.md", "The range counts as lost in the last three cases, even if a late copy brings its keys back.";
-    CatchingUp: "tasks/layouts.md", "A replica that catches up may have a part of a transaction";
-    InexactFailover: "tasks/layouts.md", "If it is promoted just then, it keeps that part";
     OtherSide: "tasks/cluster.md", "the branch's writes are discarded when the partition heals";
     OldSnapshot: "tasks/back-up.md", "it brings back values and locks that were deleted since";
     Invalidated: "guarantees.md", "The key is dropped even if the other side has written it since";

@@ -4,15 +4,22 @@ use fulmar_node::Port;
 
 use super::{Client, Command, Reply, command, in_transaction};
 use crate::checkers::{Case, Excuse, require};
-use crate::plan::{Disk, pick};
+use crate::plan::pick;
 
-/// An account is a string and a field, in each of some databases. Databases 13 and 14 are swapped now and then, and 15 is
+/// An account is a string, a field and the start of a long string, in each of some databases. Databases 13 and 14 are swapped now and then, and 15 is
 /// flushed, so that one trades only with itself.
 const ACCOUNTS_COUNT: u8 = 6;
 const ADD_UP: &str = "local sum = 0 \
     for database in ARGV[2]:gmatch('%d+') do redis.call('SELECT', database) for n = 0, ARGV[1] - 1 do \
         sum = sum + (redis.call('GET', KEYS[1] .. 's' .. n) or 0) + (redis.call('HGET', KEYS[1] .. 'h' .. n, 'f') or 0) \
+            + (tonumber(redis.call('GETRANGE', KEYS[1] .. 'l' .. n, 0, 11)) or 0) \
     end end return sum";
+
+/// Moves an amount from a short string to a long one, which it edits, or replaces by one of a given length.
+const BOOK_LONG: &str = "local old = tonumber(redis.call('GETRANGE', KEYS[1], 0, 11)) or 0 \
+    local new = string.format('%12d', old + ARGV[1]) \
+    if ARGV[2] == '0' then redis.call('SETRANGE', KEYS[1], 0, new) else redis.call('SET', KEYS[1], new .. string.rep('x', ARGV[2])) end \
+    redis.call('DECRBY', KEYS[2], ARGV[1])";
 
 pub(super) async fn move_and_add_up(client: &mut Client) -> Option<()> {
     let (since, name) = (client.now(), client.fresh_name("account"));
@@ -38,10 +45,7 @@ pub(super) async fn move_and_add_up(client: &mut Client) -> Option<()> {
                 .collect();
             commands.push(add_up.clone());
             // Meanwhile a replica shows the states that a failover could leave.
-            let replica = client
-                .connect(Port::Replica)
-                .filter(|_| client.checkers().timeline.is_calm());
-
+            let replica = client.connect(Port::Replica);
             connection.send(&commands);
             if let Some(mut replica) = replica {
                 for _ in 0..4 {
@@ -70,6 +74,24 @@ fn step(client: &mut Client, name: &str) -> Vec<Command> {
         &["0", "13", "14"]
     };
     let amount = client.rng.i32(1..1_000);
+    if client.one_in(24) {
+        let length = pick(
+            &mut client.rng,
+            &["0", "0", "0", "1", "5000", "5000", "70000", "300000"],
+        );
+        return vec![
+            command!["SELECT", "0"],
+            command![
+                "EVAL",
+                BOOK_LONG,
+                "2",
+                format!("{name}l0"),
+                format!("{name}s0"),
+                amount.to_string(),
+                length
+            ],
+        ];
+    }
     let mut book = |amount: i32| {
         let (number, amount) = (client.rng.u8(..ACCOUNTS_COUNT), amount.to_string());
         let change = match client.rng.bool() {
@@ -112,22 +134,16 @@ fn judge(
             &Case {
                 keys: Some(
                     (0..ACCOUNTS_COUNT)
-                        .flat_map(|number| ["s", "h"].map(|kind| format!("{name}{kind}{number}")))
+                        .flat_map(|number| {
+                            ["s", "h", "l"].map(|kind| format!("{name}{kind}{number}"))
+                        })
                         .collect(),
                 ),
                 machines: 0,
                 span: since..now,
             },
         );
-        let was_reported = timeline.inexact_at.values().any(|&at| at >= since);
-        let may_be_behind = is_at_replica
-            && (!timeline.is_calm()
-                || timeline.refilled_at >= Some(since)
-                || client.scene.setup.is_one_server()
-                    && client.scene.setup.flash == Some(Disk::Faulty));
         let holds = sum == 0
-            || timeline.excuse(Excuse::InexactFailover, case, was_reported)
-            || timeline.excuse(Excuse::CatchingUp, case, may_be_behind)
             || timeline.excuse(
                 Excuse::Evicted,
                 case,

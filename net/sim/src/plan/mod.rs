@@ -20,7 +20,8 @@ use crate::clients::{Role, Workload};
 use fulmar_cluster::coordinator::timing::LOADING_WAIT_MS;
 
 /// The bugs that this simulator must find. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
-pub const BUGS: [(Bug, &str); 41] = [
+pub const BUGS: [(Bug, &str); 42] = [
+    (Bug::ReleasesBeforeLongValues, "Transfers"),
     (Bug::WritesIntoOpenCut, "Transfers"),
     (Bug::WaitsForQuorumForEver, ""),
     (Bug::WaitsAddUp, ""),

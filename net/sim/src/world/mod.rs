@@ -303,13 +303,6 @@ impl World<'_> {
             why,
             now,
         );
-        if self.turns_count.is_multiple_of(16)
-            && self.scene.setup.is_one_server()
-            && self.scene.checkers().timeline.is_calm()
-            && process.has_incomplete_replica()
-        {
-            self.scene.checkers().timeline.refilled_at = Some(now);
-        }
         if process.has_flash {
             flash::demote_some(process, kernel);
         }
@@ -333,11 +326,6 @@ impl World<'_> {
                 .is_some_and(|seen| Arc::ptr_eq(seen, &view))
         {
             self.scene.judge("members", |checkers, _| {
-                checkers.timeline.note_inexact_failovers(
-                    &view,
-                    process.node.inexact_failovers(),
-                    now,
-                );
                 checkers.timeline.note_view(machine, &view, now)
             });
             process.view = Some(view);

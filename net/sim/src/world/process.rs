@@ -5,8 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fulmar_cluster::replication::{Replication, Role};
-use fulmar_cluster::{FormatLevel, NodeId, Range, ShardIndex, Zone};
+use fulmar_cluster::{FormatLevel, NodeId, ShardIndex, Zone};
 use fulmar_engine::flash::Location;
 use fulmar_node::FlashConfig;
 use fulmar_node::status::ClusterView;
@@ -64,18 +63,6 @@ pub(super) struct Launch {
 }
 
 impl Process {
-    pub(super) fn has_incomplete_replica(&self) -> bool {
-        let lacks = |one: &Replication| {
-            Range::all().any(|range| {
-                one.role(range) == Role::Replica
-                    && one.position(range).is_none_or(|at| !at.is_complete)
-            })
-        };
-        self.shards()
-            .filter_map(|index| self.node.take_shard(index))
-            .any(|mut shard| shard.get().replication().is_some_and(lacks))
-    }
-
     pub(super) fn start(kernel: &Kernel, setup: &Setup, launch: &Launch) -> Self {
         let Launch {
             machine,

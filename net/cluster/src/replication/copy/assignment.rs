@@ -108,6 +108,8 @@ impl RangeCopy {
         self.completeness = Completeness::Complete;
         (self.freshness, self.is_restored) = (Freshness::Current, false);
         (self.seq, self.head, self.rewound_to) = (start, start, None);
+        // A follower's log does not tell where transactions end.
+        self.last_transaction = start;
     }
 
     /// Makes a primary begin anew with the next topology, like an incomplete copy that is promoted.

@@ -24,7 +24,8 @@ impl FollowerSender {
     /// How long the follower has left batches unanswered; `None` if writers have no reason to wait for it.
     pub(in crate::replication) fn silent_ms(&self, now: Time) -> Option<u64> {
         let since = self.in_flight.front().map_or(now, |_| self.progress);
-        (self.followed.iter().any(Followed::is_promotable)).then(|| now.ms_since(since))
+        (self.followed.iter().any(Followed::is_promotable) || self.awaited_ranges().is_some())
+            .then(|| now.ms_since(since))
     }
 
     pub(super) fn is_window_full(&self, limits: &Limits) -> bool {
@@ -79,7 +80,7 @@ impl FollowerSender {
         oldest.map_or_else(|| self.first_unsent(copies), |batch| batch.first_unsent)
     }
 
-    /// Adds the ranges in which it lacks writes from before `due`, or that are about to fall out of the log.
+    /// Adds the ranges in which it lacks writes from before `due`, or the rest of a transaction, or that are about to fall out of the log.
     pub(in crate::replication) fn add_lagging(
         &self,
         log: &Log,
@@ -87,6 +88,9 @@ impl FollowerSender {
         due: Time,
         ranges: &mut Option<RangeSet>,
     ) {
+        if let Some(split) = self.awaited_ranges() {
+            ranges.get_or_insert_default().insert_all(split);
+        }
         let is_late = |offset| {
             offset < log.head()
                 && self.covered < due

@@ -17,6 +17,7 @@ pub(in crate::replication) struct SendContext<'a> {
     pub(in crate::replication) store: &'a dyn Store,
     pub(in crate::replication) has_old_values: bool,
     pub(in crate::replication) has_flash: bool,
+    pub(in crate::replication) has_unlogged: bool,
     /// Values are sent with their recency.
     pub(in crate::replication) has_ages: bool,
     pub(in crate::replication) is_for_cut: bool,
@@ -29,6 +30,17 @@ impl SendContext<'_> {
     /// Whether all followers understand effects, stamps and lanes.
     pub(super) fn has_effects(&self) -> bool {
         self.format_level >= FormatLevel::EFFECTS
+    }
+
+    /// Whether they can hold back parts of transactions.
+    pub(super) fn has_holds(&self) -> bool {
+        self.format_level >= FormatLevel::HOLDS
+    }
+
+    /// See [`Store::is_unlogged`].
+    #[inline]
+    pub(super) fn is_unlogged(&self, range: Range, key: &[u8]) -> bool {
+        self.has_unlogged && self.store.is_unlogged(range, key)
     }
 
     /// The entry that goes before a key's value, unless that was just used.

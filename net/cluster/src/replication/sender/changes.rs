@@ -45,6 +45,11 @@ impl FollowerSender {
                 if let Some(key) = entry.kind.key().filter(|_| !self.transfers.is_empty()) {
                     let reached = self.followed[position].sent;
                     self.transfers.hold(key, self.cursor, reached);
+                    if self.cursor < copy.start_offset()
+                        || context.log.is_in_transaction(self.cursor)
+                    {
+                        self.transfers.note_transaction(key, self.cursor);
+                    }
                 }
                 if self.cursor >= copy.start_offset() {
                     self.followed[position].note_sent(entry.seq, self.cursor);
@@ -79,6 +84,7 @@ impl FollowerSender {
                 .head(entry.range, key)
                 .is_none_or(|head| head.elements_count == 0 && head.value_bytes <= SET_BYTES_MAX)
             && self.transfers.get_mut(key).is_none()
+            && !context.is_unlogged(entry.range, key)
             && context.want(entry.range, key, Wanted::Soon)
             && !context.store.read_old(entry.range, key, at, &mut |_| {})
         {
@@ -204,7 +210,7 @@ impl FollowerSender {
     }
 
     /// Sends the value of the entry at the cursor. The log never waits for flash. So if a transaction's short string is there by
-    /// now, the follower loses its older one first, as if it had been evicted.
+    /// now, a follower that can't hold the rest back loses its older one first, as if it had been evicted.
     #[inline]
     fn send_changed(
         &mut self,
@@ -215,6 +221,7 @@ impl FollowerSender {
     ) -> Sent {
         let sent = self.send_value(context, (range, term), key, Origin::Change, batch);
         if matches!(sent, Sent::Long(..=SET_BYTES_MAX))
+            && !context.has_holds()
             && context.log.is_in_transaction(self.cursor)
             && !context.want(range, key, Wanted::Overdue)
         {

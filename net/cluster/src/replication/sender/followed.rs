@@ -39,6 +39,8 @@ pub(in crate::replication) struct Followed {
     /// their entries, and may have ignored `Reached`.
     pub(super) has_missed: bool,
     pub(super) repeats_reached: bool,
+    /// Whether it was last told to hold or to release, since the offer.
+    pub(super) told_held: Option<bool>,
     pub(super) sync: Option<Box<FullSync>>,
     /// A write that was sent, and when that was noted. It is replaced once a complete copy has it.
     pub(super) sample: Option<(Seq, Time)>,
@@ -85,6 +87,7 @@ impl Followed {
             is_resumable: false,
             has_missed: false,
             repeats_reached: false,
+            told_held: None,
             sync: None,
             sample: None,
             gaps_cursor: GapCursor::default(),
@@ -94,7 +97,7 @@ impl Followed {
 
     pub(super) fn offer(&mut self) {
         self.stage = Stage::Offering { since: Time(0) };
-        self.pending = Some(Pending::Offer);
+        (self.pending, self.told_held) = (Some(Pending::Offer), None);
         self.is_catching_up = false;
     }
 

@@ -12,7 +12,7 @@ use crate::{Range, Seq, Term};
 pub(super) enum Sent {
     /// Its value was sent, or the fact that it doesn't exist.
     Whole,
-    /// Its value, of this length, is too long for one entry, or on flash; nothing was sent.
+    /// Its value, of this length, is too long for one entry, or can't be read now; nothing was sent.
     Long(usize),
 }
 
@@ -43,6 +43,9 @@ impl SendContext<'_> {
         batch: &mut Batch<'_>,
     ) -> Sent {
         let seq = self.copies.get(range).expect("it is at home here").seq;
+        if self.is_unlogged(range, key) {
+            return Sent::Long(usize::MAX);
+        }
         let mut sent = Sent::Whole;
         let is_there = self.store.read(range, key, &mut |item| {
             if let Some(elements) = item.elements {

@@ -8,7 +8,7 @@
 //!   prefix. One that is replaced starts over.
 //! - A string that is replaced is pinned and sent to its end; then the key is sent again. Starting over instead
 //!   would never end if it is replaced faster than it can be sent.
-//! - A string on flash waits here for its read, however short it is.
+//! - A string on flash waits here for its read, however short it is. So does a value that a long command is changing.
 //! - Eviction and expiry are not in the log, but then the item is gone.
 //!
 //! A transfer delays the position of its range, and the values of about its size behind it.
@@ -88,7 +88,7 @@ impl FollowerSender {
                     None if transfer.is_paced => 0,
                     None => batch.bytes_left(),
                 };
-                if bytes_max == 0 {
+                if bytes_max == 0 || context.is_unlogged(transfer.range, &key) {
                     break;
                 }
                 let is_pinned = transfer

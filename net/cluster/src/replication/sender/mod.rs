@@ -27,6 +27,7 @@ mod reply;
 mod sent_keys;
 mod sync;
 mod sync_permit;
+mod transactions;
 mod transfers;
 
 use std::collections::VecDeque;
@@ -97,6 +98,8 @@ pub(super) struct FollowerSender {
     is_catching_up: bool,
     /// All ranges are known to be in the stage `Following`, which spares each cut a pass over them.
     follows_all: bool,
+    /// The followed ranges of which it has been sent a part of a transaction, if there are any.
+    split: Option<Box<RangeSet>>,
     /// All writes before this were acknowledged.
     covered: Time,
     /// When unanswered offers were last looked for.
@@ -171,6 +174,7 @@ impl FollowerSender {
             sync_rate_max: u64::MAX,
             is_catching_up: false,
             follows_all: false,
+            split: None,
             covered: Time(0),
             offers_checked: Time(0),
             acks_checked: (Time(0), Epoch(0)),
@@ -185,10 +189,6 @@ impl FollowerSender {
 
     pub(super) fn followed(&self) -> &[Followed] {
         &self.followed
-    }
-
-    pub(super) fn is_transferring(&mut self, key: &[u8]) -> bool {
-        self.transfers.get_mut(key).is_some()
     }
 
     #[inline]
@@ -287,7 +287,7 @@ impl FollowerSender {
         (self.number, self.acked_number, self.group) = (0, 0, 0);
         self.cursor = self.acked_cursor;
         self.resume_cursor = self.acked_cursor;
-        (self.reread_from, self.sent_keys) = (None, None);
+        (self.reread_from, self.sent_keys, self.split) = (None, None, None);
         self.in_flight.clear();
         self.in_flight_bytes = 0;
         self.transfers = Transfers::default();
@@ -326,7 +326,13 @@ impl FollowerSender {
         }
         let (_, due) = std::mem::replace(&mut self.acks_checked, (now, epoch));
         let mut followed = self.followed.iter();
-        followed.any(|one| one.stage == Stage::Following && one.said < due)
+        followed.any(|one| {
+            one.stage == Stage::Following && one.told_held != Some(true) && one.said < due
+        })
+    }
+
+    pub(super) fn expect_no_acks(&mut self, now: Time) {
+        self.acks_checked = (now, Epoch(0));
     }
 
     fn repeat_offers(&mut self, now: Time) {

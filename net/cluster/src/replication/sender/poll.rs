@@ -1,5 +1,5 @@
 //! Makes a batch. Gaps and offers come first, then receipts, what the follower asked for, the log, the full sync and the parts of
-//! long values, and last the positions reached.
+//! long values, and last the positions reached and the holds.
 
 use super::batch::{Batch, SendContext};
 use super::followed::{Followed, Pending, Stage};
@@ -14,14 +14,14 @@ use crate::replication::{EntryKind, EntrySink};
 use crate::{Range, Seq};
 
 impl FollowerSender {
-    /// Makes the next batch, if there is something to send and the window allows it; gives its number.
+    /// Makes the next batch, if there is something to send and the window allows it; gives its number, and whether it has a `Hold`.
     pub(in crate::replication) fn poll(
         &mut self,
         context: &SendContext<'_>,
         permit: &mut SyncPermit,
         keys: &mut KeySet,
         sink: &mut dyn EntrySink,
-    ) -> Option<u64> {
+    ) -> Option<(u64, bool)> {
         if !self.is_connected || !context.is_for_cut && self.is_window_full(context.limits) {
             return None;
         }
@@ -30,6 +30,7 @@ impl FollowerSender {
         self.restart_behind_log(context);
         let (first_read, first_unsent) = (self.cursor, self.first_unsent(context.copies));
         self.follows_all &= !self.needs_attention && !self.wants_sync;
+        let had_attention = self.needs_attention;
         let has_sent_gaps = self.gap_news.is_none() || self.send_gaps(context, &mut batch);
         self.send_pending(context, &mut batch);
         let may_send_values = has_sent_gaps && self.send_receipts(context, &mut batch);
@@ -71,6 +72,7 @@ impl FollowerSender {
         if let Some(mean) = batch.bytes.checked_div(batch.entries) {
             self.entry_bytes = (self.entry_bytes * 7 + mean) / 8;
         }
+        let has_hold = self.send_holds(context, had_attention, &mut batch);
         self.send_last_writes(context, &mut batch);
         self.send_touches(context, &mut batch);
         let (bytes, entries) = (batch.bytes, batch.entries);
@@ -101,7 +103,7 @@ impl FollowerSender {
             covered,
             sync,
         });
-        Some(self.number)
+        Some((self.number, has_hold))
     }
 
     /// If entries fell out of the log before this sender read them, their ranges start from the beginning.

@@ -123,7 +123,7 @@ impl FollowerSender {
             followed.pending = None;
             followed.sync = None;
             (followed.is_complete, followed.is_resumable) = (false, false);
-            self.wants_sync = true;
+            (self.wants_sync, self.needs_attention) = (true, true);
             self.give_up(range);
             return;
         }

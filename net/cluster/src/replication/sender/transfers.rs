@@ -2,9 +2,9 @@
 //!
 //! # Invariants
 //! 1. A key has at most one transfer, which is in exactly one lane. Only the first of a lane can have begun.
-//! 2. `holds` has exactly the holds of all transfers.
+//! 2. `holds` and `transactions` have exactly those of all transfers.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::replication::limits::TRANSFERS_BYTES_MAX;
@@ -25,6 +25,8 @@ pub(super) struct Transfer {
     hold: Option<LogOffset>,
     /// The first entry that a pinned value lacks. The key is sent again for it.
     next_hold: Option<LogOffset>,
+    /// The last entry of a transaction that it stands in for.
+    transaction: Option<LogOffset>,
     pub(super) progress: Option<Progress>,
 }
 
@@ -57,6 +59,7 @@ pub(super) struct Transfers {
     lanes: [VecDeque<Arc<[u8]>>; Lane::COUNT],
     /// The entries that transfers stand in for, with the position that their range had reached before.
     holds: BTreeMap<(Range, LogOffset), Seq>,
+    transactions: BTreeSet<(Range, LogOffset)>,
     /// Lanes whose value was given up. The follower must be told to forget its parts.
     pub(super) aborted: Vec<(Lane, Range, Term)>,
     heap_bytes: usize,
@@ -124,6 +127,7 @@ impl Transfers {
                 is_fetched: false,
                 hold: None,
                 next_hold: None,
+                transaction: None,
                 progress: None,
             };
             let key = Arc::<[u8]>::from(key);
@@ -159,6 +163,26 @@ impl Transfers {
             *hold = Some(offset);
             self.holds.insert((transfer.range, offset), reached);
         }
+    }
+
+    /// That entry is a part of a transaction.
+    pub(super) fn note_transaction(&mut self, key: &[u8], offset: LogOffset) {
+        if let Some(transfer) = self.by_key.get_mut(key) {
+            if let Some(earlier) = transfer.transaction.replace(offset) {
+                self.transactions.remove(&(transfer.range, earlier));
+            }
+            self.transactions.insert((transfer.range, offset));
+        }
+    }
+
+    #[inline]
+    pub(super) fn has_transactions(&self) -> bool {
+        !self.transactions.is_empty()
+    }
+
+    pub(super) fn has_transaction_in(&self, range: Range) -> bool {
+        let mut later = self.transactions.range((range, LogOffset(0))..);
+        later.next().is_some_and(|&(found, _)| found == range)
     }
 
     /// The position that a range can't pass for now.
@@ -214,10 +238,14 @@ impl Transfers {
         transfer.progress = None;
         let (range, term) = (transfer.range, transfer.term);
         let next = transfer.next_hold.map(|at| (at, self.holds[&(range, at)]));
+        let transaction = transfer.transaction;
         self.remove(key);
         if let Some((offset, reached)) = next {
             self.want(key, (range, term), lane, Origin::Change);
             self.hold(key, offset, reached);
+            if let Some(at) = transaction.filter(|&at| at >= offset) {
+                self.note_transaction(key, at);
+            }
         }
     }
 
@@ -252,6 +280,9 @@ impl Transfers {
     fn forget(&mut self, key: &[u8], transfer: &Transfer) {
         for offset in [transfer.hold, transfer.next_hold].into_iter().flatten() {
             self.holds.remove(&(transfer.range, offset));
+        }
+        if let Some(offset) = transfer.transaction {
+            self.transactions.remove(&(transfer.range, offset));
         }
         if transfer.progress.is_some() {
             (self.aborted).push((transfer.lane, transfer.range, transfer.term));

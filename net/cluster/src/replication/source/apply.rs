@@ -24,6 +24,7 @@ pub(in crate::replication) struct ApplyContext<'a> {
     /// Whether primaries understand requests for missing values.
     pub(in crate::replication) may_ask: bool,
     pub(in crate::replication) can_merge: bool,
+    pub(in crate::replication) is_cut_held: bool,
     /// Set if the entry is a part of gaps or invalidations, or has made its copy late. The caller deals with these.
     pub(in crate::replication) concerns_merge: bool,
 }
@@ -67,8 +68,9 @@ impl ApplyContext<'_> {
 }
 
 impl Source {
-    /// A batch begins.
-    pub(in crate::replication) fn begin(&mut self, is_of_cut: bool) {
+    /// A batch begins. One that `is_held` is so in all ranges, at least until its end.
+    pub(in crate::replication) fn begin(&mut self, is_of_cut: bool, is_held: bool) {
+        self.held.begin_batch(is_held);
         self.droppable = if is_of_cut {
             usize::MAX
         } else {
@@ -106,11 +108,17 @@ impl Source {
             Bug::IgnoresTerms.is_on() || (one.source() == Some(from) && one.term == entry.term)
         };
         let copy = context.copies.get_mut(entry.range);
-        let Some(copy) = copy.filter(is_current) else {
+        let Some(mut copy) = copy.filter(is_current) else {
             self.refuse(entry.range, entry.term);
             return;
         };
         copy.announced = copy.announced.max(entry.seq);
+        if self.held.is_active {
+            if self.hold(entry, recency, context) {
+                return;
+            }
+            copy = context.copies.get_mut(entry.range).expect("it was found");
+        }
         let is_kept = match entry.kind {
             EntryKind::Offer { history } => {
                 let was_late = copy.is_late();
@@ -144,6 +152,11 @@ impl Source {
                 copy.end_sync(entry.seq);
                 true
             }
+            EntryKind::Hold => return self.held.mark(entry.range, true),
+            EntryKind::Release => {
+                context.copies.mend(entry.range);
+                return self.held.mark(entry.range, false);
+            }
             EntryKind::LastWrite => return copy.handle_last_write(entry.seq),
             EntryKind::Reached if self.missing.holds(entry.range, entry.term) => return,
             EntryKind::Reached => {
@@ -170,14 +183,8 @@ impl Source {
             }
             EntryKind::Touch { key } => return context.store.touch(entry.range, key),
             // An item, or a part of a long value.
-            _ => {
-                if !copy.begin_change() {
-                    self.abort_stage_of(entry.range, context.store);
-                } else if self.change(entry, recency, context).is_err() {
-                    self.break_session();
-                }
-                return;
-            }
+            _ if copy.begin_change() => return self.apply_change(entry, recency, context),
+            _ => return self.abort_stage_of(entry.range, context.store),
         };
         if !is_kept {
             context.copies.give_up(entry.range);
@@ -185,6 +192,19 @@ impl Source {
         self.queue_answer(entry.range);
     }
 
+    #[inline(always)]
+    pub(super) fn apply_change(
+        &mut self,
+        entry: &Entry<'_>,
+        recency: Option<EncodedRecency>,
+        context: &mut ApplyContext<'_>,
+    ) {
+        if self.change(entry, recency, context).is_err() {
+            self.break_session();
+        }
+    }
+
+    #[inline(always)]
     fn change(
         &mut self,
         entry: &Entry<'_>,
@@ -356,7 +376,7 @@ impl Source {
     }
 
     fn abort_stage_of(&mut self, range: Range, store: &mut dyn Store) {
-        self.abort_stages(|other| other == range, store);
+        self.stages.abort_all(|other| other == range, store);
     }
 
     /// Drops a small range at once. A larger one is dropped in steps and then filled again.

@@ -9,6 +9,7 @@
 //!    it are applied.
 
 mod apply;
+mod held;
 mod messages;
 mod missing;
 mod rewind;
@@ -19,6 +20,7 @@ use super::{Address, Header, RemoteCore, Store};
 use crate::{Range, RangeSet, Term, Time};
 
 pub(super) use apply::ApplyContext;
+use held::HeldRanges;
 use missing::MissingKeys;
 use rewind::Pass;
 pub(super) use stages::Stages;
@@ -57,6 +59,7 @@ pub(super) struct Source {
     is_broken: bool,
     refusals: Vec<(Range, Term)>,
     stages: Stages,
+    held: HeldRanges,
     /// The first parts of a long effect.
     changes: Vec<u8>,
     /// That of the next entry.
@@ -85,6 +88,10 @@ impl Source {
         self.missing.lacks_room()
     }
 
+    pub(super) fn misses_values(&self, range: Range, term: Term) -> bool {
+        self.missing.holds(range, term)
+    }
+
     pub(super) fn new(from: Address) -> Self {
         Self {
             from,
@@ -98,6 +105,7 @@ impl Source {
             is_broken: false,
             refusals: Vec::new(),
             stages: Stages::default(),
+            held: HeldRanges::default(),
             changes: Vec::new(),
             recency: None,
             missing: MissingKeys::default(),
@@ -181,16 +189,17 @@ impl Source {
     pub(super) fn close(&mut self, store: &mut dyn Store) {
         self.is_open = false;
         self.request_session();
-        self.abort_stages(|_| true, store);
+        self.forget_unapplied(store);
     }
 
     pub(super) fn request_session(&mut self) {
         self.is_reset_due = self.session > 0;
     }
 
-    /// Frees the unfinished long values of the ranges that `is_over` selects.
-    pub(super) fn abort_stages(&mut self, is_over: impl Fn(Range) -> bool, store: &mut dyn Store) {
-        self.stages.abort_all(is_over, store);
+    /// Frees the unfinished long values and the held changes of a session that is over.
+    pub(super) fn forget_unapplied(&mut self, store: &mut dyn Store) {
+        self.stages.abort_all(|_| true, store);
+        std::mem::take(&mut self.held).discard(|_, _| true, store);
     }
 
     /// Repeats requests for missing values when their time has come.
@@ -205,8 +214,21 @@ impl Source {
         }
     }
 
-    /// Forgets refusals, which a newer topology may have made wrong.
-    pub(super) fn forget_refusals(&mut self) {
+    /// Forgets what belongs to ranges that have left it, and refusals, which the new topology may have made wrong.
+    pub(super) fn handle_topology(&mut self, copies: &Copies, store: &mut dyn Store) {
+        let term_of = |range| {
+            Some(
+                copies
+                    .get(range)
+                    .filter(|copy| copy.source() == Some(self.from))?
+                    .term,
+            )
+        };
+        self.stages
+            .abort_all(|range| term_of(range).is_none(), store);
+        self.held
+            .discard(|range, term| term_of(range) != Some(term), store);
+        self.held.keep_marks(|range| term_of(range).is_some());
         self.refusals.clear();
     }
 

@@ -7,13 +7,13 @@ use crate::{Range, Time};
 #[derive(Default)]
 pub(in crate::replication) struct Stages([Option<Staged>; Lane::COUNT]);
 
-struct Staged {
+pub(super) struct Staged {
     range: Range,
     key: Box<[u8]>,
     head: ItemHead,
     /// When it began, by the receiver's clock.
     begun: Time,
-    pushed_bytes: usize,
+    pub(super) pushed_bytes: usize,
     /// `None` if there was no room for the value.
     place: Option<StageId>,
 }
@@ -40,6 +40,11 @@ impl Stages {
             pushed_bytes: 0,
             place: Some(store.stage_begin(range, key, head)),
         });
+    }
+
+    /// Takes a lane's value out, and puts another in.
+    pub(super) fn replace(&mut self, lane: Lane, value: Option<Staged>) -> Option<Staged> {
+        std::mem::replace(&mut self.0[lane.index()], value)
     }
 
     /// Drops the parts of a lane's value as they come, as if there were no room.
@@ -121,7 +126,9 @@ impl Stages {
     }
 
     pub(in crate::replication) fn abort(&mut self, lane: Lane, store: &mut dyn Store) {
-        free(self.0[lane.index()].take(), store);
+        if let Some(staged) = self.replace(lane, None) {
+            staged.free(store);
+        }
     }
 
     /// Frees the values of the ranges that `is_over` selects.
@@ -131,13 +138,17 @@ impl Stages {
         store: &mut dyn Store,
     ) {
         for stage in &mut self.0 {
-            free(stage.take_if(|staged| is_over(staged.range)), store);
+            if let Some(staged) = stage.take_if(|staged| is_over(staged.range)) {
+                staged.free(store);
+            }
         }
     }
 }
 
-fn free(staged: Option<Staged>, store: &mut dyn Store) {
-    if let Some(place) = staged.and_then(|staged| staged.place) {
-        store.stage_abort(place);
+impl Staged {
+    pub(super) fn free(self, store: &mut dyn Store) {
+        if let Some(place) = self.place {
+            store.stage_abort(place);
+        }
     }
 }

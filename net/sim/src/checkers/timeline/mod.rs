@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::ops::Range as Span;
 use std::sync::Arc;
 
-use fulmar_cluster::Incarnation;
 use fulmar_cluster::{NodeId, Range, Topology};
 use fulmar_engine::probe::{Evicted, Loss};
 use fulmar_node::status::ClusterView;
@@ -51,10 +50,6 @@ pub(crate) struct Timeline {
     pub(crate) saturated: BTreeMap<usize, Spans>,
     /// It ran a long script.
     pub(crate) scripting: Spans,
-    /// When a replica was last seen being filled anew without any fault, since writes had outrun its log.
-    pub(crate) refilled_at: Option<u64>,
-    /// When each start of a node has reported its nth failover that may have torn transactions.
-    pub(crate) inexact_at: BTreeMap<(NodeId, Incarnation, u64), u64>,
     /// When each machine last evicted each key.
     evicted_at: BTreeMap<Vec<u8>, [Option<u64>; MACHINES_MAX]>,
     /// When a key was last dropped for a discarded write.
@@ -90,8 +85,6 @@ impl Timeline {
             scripting: Spans::default(),
             evicted_at: BTreeMap::new(),
             invalidated_at: BTreeMap::new(),
-            refilled_at: None,
-            inexact_at: BTreeMap::new(),
             tally: RefCell::default(),
         }
     }
@@ -169,19 +162,6 @@ impl Timeline {
         {
             tracing::warn!("the cluster has settled");
             self.last_period().span.end = now;
-        }
-    }
-
-    /// With this view, its node has reported so many inexact failovers.
-    pub(crate) fn note_inexact_failovers(&mut self, view: &ClusterView, count: u64, now: u64) {
-        let start = view
-            .topology()
-            .member(view.own())
-            .map(|one| one.incarnation);
-        if let (1.., Some(start)) = (count, start) {
-            self.inexact_at
-                .entry((view.own(), start, count))
-                .or_insert(now);
         }
     }
 
