@@ -9,7 +9,7 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 server=$target/debug/fulmar
 venv=$target/ci-venv
 PATH=$PATH:$target/ci-conda/bin
-export NEWER_REDIS=$target/ci-redis/bin/redis-server
+export NEWER_REDIS=$target/ci-redis/bin/redis-server VALKEY=$target/ci-valkey/bin/valkey-server
 
 step() {
     printf '\n== %s (at %d s)\n' "$*" "$SECONDS"
@@ -66,9 +66,10 @@ install_tools() {
 install_frameworks() {
     apt_install valgrind podman runc chromium-headless-shell fonts-dejavu-core promtool:prometheus node:nodejs npm \
         php-cli php-redis php-symfony-{cache,lock} php-illuminate-{cache,redis} php-memcache{,d} ruby-{sidekiq,dalli} \
-        libmemcached-dev python3-dev zlib1g-dev
+        libmemcached-dev python3-dev zlib1g-dev haproxy prometheus-redis-exporter go:golang-go golang-gopkg-redis.v5-dev
     pip_install 'valkey-glide>=2,<3' 'celery>=5,<6' 'django>=4,<7' 'django-redis>=6,<8' 'limits>=5,<6' 'rq>=2,<3' \
         'playwright>=1.50,<2' 'pylibmc>=1.6,<2' 'schemathesis==4.32.*' 'pyyaml>=6,<7'
+    conda_install ci-valkey valkey-server=9
     command -v helm >/dev/null || conda_install ci-conda kubernetes-helm docker-compose
 }
 

@@ -59,6 +59,8 @@ fn config(shards: u16, cpus: Vec<usize>) -> Config {
         file: None,
         log: None,
         sentinel_port: None,
+        is_sentinel_open: false,
+        has_redis_roles: false,
         sentinel_names: Vec::new(),
         snapshots: None,
         parameters: Vec::new(),

@@ -61,11 +61,11 @@ enum Command {
     Cluster(cluster::Arguments),
     /// Copy an RDB file or a running Redis, Valkey or memcached into Fulmar; exit with 1 if keys were left out.
     Import(migrate::Import),
-    /// Write all keys to an RDB file that Redis and Valkey load; exit with 1 if keys were left out.
+    /// Copy all keys to an RDB file, or to a running Redis or Valkey; exit with 1 if keys were left out.
     Export(migrate::Export),
-    /// Print a redis.conf as a configuration file of Fulmar; exit with 1 if some lines need a decision.
+    /// Print a redis.conf, sentinel.conf or memcached.conf as a configuration file of Fulmar; exit with 1 if some lines need a decision.
     Convert {
-        /// A configuration of Redis, Valkey or Sentinel
+        /// A configuration of Redis, Valkey, Sentinel or memcached
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
@@ -135,7 +135,7 @@ fn main() -> ExitCode {
         Some(Command::Import(arguments)) => return tool::exit_code(arguments.run()),
         Some(Command::Export(arguments)) => return tool::exit_code(arguments.run()),
         Some(Command::Convert { file }) => {
-            return tool::exit_code(settings::redis_conf::convert(&file));
+            return tool::exit_code(settings::convert::run(&file));
         }
         Some(Command::Share(action)) => return tool::exit_code(action.run()),
         Some(Command::Drop(arguments)) => return tool::exit_code(arguments.run()),

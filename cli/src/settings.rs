@@ -4,6 +4,7 @@
 
 mod choices;
 mod cluster;
+pub(crate) mod convert;
 pub(crate) mod defaults;
 mod error;
 mod file;
@@ -12,7 +13,6 @@ mod merge;
 mod parameters;
 mod password;
 mod permissions;
-pub(crate) mod redis_conf;
 mod reload;
 mod resolve;
 mod snapshots;
@@ -71,6 +71,12 @@ pub(crate) struct Settings {
         env = "FULMAR_SENTINEL_NAMES"
     )]
     sentinel_names: Option<Vec<String>>,
+    /// Tell the master's address at --sentinel-port without a password; keys and operations still need one
+    #[arg(long, env = "FULMAR_OPEN_SENTINEL")]
+    open_sentinel: bool,
+    /// How INFO and ROLE describe replication [default: fulmar]
+    #[arg(long, value_name = "STYLE", env = "FULMAR_REPLICATION_INFO")]
+    replication_info: Option<choices::ReplicationInfo>,
     /// Also serve RESP on a Unix socket at this path
     #[arg(long, value_name = "PATH", env = "FULMAR_UNIX_SOCKET")]
     #[serde(serialize_with = "file::path_text")]
@@ -230,7 +236,7 @@ pub(crate) struct Settings {
     #[arg(value_parser = OsStringValueParser::new().map(PathBuf::from))]
     #[serde(serialize_with = "file::path_text")]
     snapshot_dir: Option<PathBuf>,
-    /// Also write a snapshot this long after the last one; 0 means never [default: 0]
+    /// Also write a snapshot this long after the last one, if anything has changed; 0 means never [default: 0]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_EVERY")]
     snapshot_every: Option<u32>,
     /// After a crash, load the snapshot only if it is younger than this, since it brings back keys that were deleted

@@ -9,13 +9,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use clap::{Args, ValueEnum};
+use fulmar::login::Login;
 use fulmar_commands::rdb::{Dialect, Entry, Writer, Written};
 use redis::FromRedisValue;
 
 use super::files::is_standard;
+use super::loader::Loader;
 use super::losses::Losses;
-use super::pipeline::{Pipeline, is_passing};
+use super::mirror::Mirror;
+use super::pipeline::Pipeline;
 use super::progress::Progress;
+use super::remote::Remote;
 use super::{Done, Failure, IS_STDOUT_TAKEN, scan};
 use crate::size::Size;
 use crate::tool::{Ending, Target};
@@ -23,10 +27,36 @@ use crate::tool::{Ending, Target};
 #[derive(Args)]
 pub(crate) struct Export {
     /// File to write; it appears only when it is complete. - for stdout
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
+    #[arg(value_name = "FILE", required_unless_present = "to")]
+    file: Option<PathBuf>,
+    /// Running Redis, Valkey or Fulmar to copy the keys to: redis://HOST:PORT, perhaps with USER:PASSWORD@, or rediss:// for TLS
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "FULMAR_EXPORT_TO",
+        hide_env_values = true,
+        conflicts_with = "file"
+    )]
+    to: Option<String>,
+    /// CA certificates used to verify that server (PEM) [default: the system's]
+    #[arg(long, value_name = "FILE", conflicts_with = "file")]
+    to_ca_cert_file: Option<PathBuf>,
+    /// Client certificate presented to that server (PEM)
+    #[arg(
+        long,
+        value_name = "FILE",
+        conflicts_with = "file",
+        requires = "to_key_file"
+    )]
+    to_cert_file: Option<PathBuf>,
+    /// Private key of that certificate (PEM)
+    #[arg(long, value_name = "FILE", requires = "to_cert_file")]
+    to_key_file: Option<PathBuf>,
+    /// Keep that server up to date until Ctrl-C or SIGTERM, and then say whether it is safe to switch. It must be empty
+    #[arg(long, conflicts_with = "file")]
+    follow: bool,
     /// Oldest server that is to load the file
-    #[arg(long, value_enum, default_value = "redis-7.0")]
+    #[arg(long, value_enum, default_value = "redis-7.0", conflicts_with = "to")]
     format: Format,
     /// Maximum number of bytes to read a second; 0 for no limit
     #[arg(long, value_name = "SIZE", default_value = "100MiB")]
@@ -49,30 +79,100 @@ enum Format {
 }
 
 impl Export {
-    pub(crate) fn run(self) -> Done<Ending> {
-        let is_piped = is_standard(&self.file);
+    pub(crate) fn run(mut self) -> Done<Ending> {
+        match self.file.take() {
+            Some(file) => self.copy_to_file(file),
+            None => self.copy_to_server(),
+        }
+    }
+
+    fn remote(&self) -> Remote<'_> {
+        let login = Login {
+            tls_ca_cert_file: self.to_ca_cert_file.clone(),
+            tls_cert_file: self.to_cert_file.clone(),
+            tls_key_file: self.to_key_file.clone(),
+            ..Login::default()
+        };
+        Remote {
+            flag: "--to",
+            url: self.to.as_deref().unwrap_or_default(),
+            login,
+        }
+    }
+
+    fn copy_to_server(&self) -> Done<Ending> {
+        let mut source = Pipeline::to_source(self.target.connect()?)?;
+        let mut target = Pipeline::to_all_keys(self.remote().connect()?)?;
+        let (address, follows) = (target.node.address().to_owned(), self.follow);
+        if follows && scan::count(&mut target)? > 0 {
+            return Err(Failure::Other(format!(
+                "{address} has keys, which may have been deleted here since; flush it first"
+            )));
+        }
+        let (progress, losses) = (Progress::new(self.rate), Losses::read(&mut target.node));
+        progress
+            .total_count
+            .store(scan::count(&mut source)?, Relaxed);
+        let ending = progress.watch(vec![move |progress: &Progress| {
+            let loader = Loader::new(target, progress);
+            match follows {
+                true => Mirror::begin(source, loader, progress)?.run(),
+                false => scan::copy(source, loader, progress),
+            }
+        }]);
+        let ending = progress.report("exported", ending)?;
+        if let Ending::Interrupted = ending {
+            return Ok(ending);
+        }
+        let has_lost = losses.report(&mut self.remote().connect()?);
+        let (ending, verdict) = if progress.is_still_written.load(Relaxed) {
+            (
+                Ending::Unwell,
+                format!(
+                    "do not switch: clients are still writing, and {address} lacks their last writes"
+                ),
+            )
+        } else if has_lost || matches!(ending, Ending::Unwell) {
+            (
+                Ending::Unwell,
+                format!("switch only if {address} can do without what is named above"),
+            )
+        } else {
+            (
+                ending,
+                format!("{address} has all writes: it is safe to switch"),
+            )
+        };
+        if follows {
+            say!("{verdict}");
+        }
+        Ok(ending)
+    }
+
+    fn copy_to_file(self, file: PathBuf) -> Done<Ending> {
+        let is_piped = is_standard(&file);
         IS_STDOUT_TAKEN.store(is_piped, Relaxed);
         if is_piped && io::stdout().is_terminal() {
             return Err(Failure::Other(
                 "stdout is a terminal; redirect it".to_owned(),
             ));
-        } else if !is_piped && fs::metadata(&self.file).is_ok_and(|there| !there.is_file()) {
+        } else if !is_piped && fs::metadata(&file).is_ok_and(|there| !there.is_file()) {
             return Err(Failure::Other(format!(
                 "{} is not an ordinary file",
-                self.file.display()
+                file.display()
             )));
         }
-        let mut aside = self.file.clone().into_os_string();
+        let mut aside = file.clone().into_os_string();
         aside.push(format!(".{}.new", std::process::id()));
         let (progress, aside) = (Progress::new(self.rate), Arc::<Path>::from(aside.as_ref()));
-        let (losses, export) = (Losses::read(&self.target)?, Arc::new(self));
+        let (losses, export) = (Losses::read(&mut self.target.connect()?), Arc::new(self));
         let (written, own) = (Arc::clone(&aside), Arc::clone(&export));
         let job = move |progress: &Progress| {
             let result = match is_piped {
                 true => own.write(io::stdout().lock(), progress),
-                false => own.write_file(&written, progress),
+                false => own.write_file(&file, &written, progress),
             };
-            result.map_err(|failure| failure.about(own.file.display()))
+            result.map_err(|failure| failure.about(file.display()))
         };
         let ending = progress.watch(vec![job]);
         let _ = fs::remove_file(aside);
@@ -80,13 +180,16 @@ impl Export {
             Ending::Interrupted => Ok(Ending::Interrupted),
             ending => {
                 // The file is whole, whatever became of the keys since.
-                let _ = losses.report(&export.target);
+                let _ = export
+                    .target
+                    .connect()
+                    .map(|mut node| losses.report(&mut node));
                 progress.report("exported", Ok(ending))
             }
         }
     }
 
-    fn write_file(&self, aside: &Path, progress: &Progress) -> Done {
+    fn write_file(&self, path: &Path, aside: &Path, progress: &Progress) -> Done {
         let file = OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -94,11 +197,11 @@ impl Export {
             .open(aside)?;
         self.write(&file, progress)?;
         file.sync_all()?;
-        Ok(fs::rename(aside, &self.file)?)
+        Ok(fs::rename(aside, path)?)
     }
 
     fn write(&self, out: impl Write, progress: &Progress) -> Done {
-        let mut server = Pipeline::to_all_keys(self.target.connect()?)?;
+        let mut server = Pipeline::to_source(self.target.connect()?)?;
         let dialect = match self.format {
             Format::Common => Dialect::Common,
             Format::Redis => Dialect::Redis,
@@ -126,7 +229,7 @@ impl Export {
             }
             Ok(())
         })?;
-        Ok(writer.finish()?.flush()?)
+        Ok(writer.finish()?)
     }
 }
 
@@ -136,8 +239,6 @@ fn read_keys(
     progress: &Progress,
     mut take: impl FnMut(&Entry, &[u8]) -> Done,
 ) -> Done {
-    // The export must not change the order of eviction.
-    server.call(&[b"CLIENT", b"NO-TOUCH", b"ON"], is_passing)?;
     let mut read = |server: &mut Pipeline, keys: &[Vec<u8>]| -> Done<usize> {
         let values = scan::dump(server, keys, progress)?;
         (values.iter()).try_for_each(|(entry, payload)| take(entry, payload))?;

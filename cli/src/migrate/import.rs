@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use clap::Args;
 use fulmar::login::Login;
-use fulmar_commands::rdb::{self};
 
 use super::follower::Follower;
 use super::loader::Loader;
@@ -14,11 +13,11 @@ use super::losses::Losses;
 use super::mirror::Mirror;
 use super::pipeline::Pipeline;
 use super::progress::Progress;
+use super::remote::Remote;
 use super::replica::Replica;
 use super::sources::{RESHARDED, Sources};
-use super::tracking::Tracking;
 use super::{Done, Failure, files, memcached, scan};
-use crate::node::{Node, NodeError, REPLY_MAX};
+use crate::node::NodeError;
 use crate::size::Size;
 use crate::tool::{Ending, Target};
 
@@ -67,7 +66,7 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) fn run(self) -> Done<Ending> {
         let (progress, import) = (Progress::new(self.rate), Arc::new(self));
-        let losses = Losses::read(&import.target)?;
+        let losses = Losses::read(&mut import.target.connect()?);
         if import.follow && scan::count(&mut Pipeline::to_all_keys(import.target.connect()?)?)? > 0
         {
             eprintln!(
@@ -97,7 +96,7 @@ impl Import {
         };
         match progress.report("imported", ending)? {
             Ending::Interrupted => Ok(Ending::Interrupted),
-            _ if losses.report(&import.target)? => Ok(Ending::Unwell),
+            _ if losses.report(&mut import.target.connect()?) => Ok(Ending::Unwell),
             ending => Ok(ending),
         }
     }
@@ -127,51 +126,28 @@ impl Import {
             .copy_to(Pipeline::to_all_keys(self.target.connect()?)?, progress)
     }
 
-    /// Connects to the source, or to another node of its cluster.
-    fn connect(&self, address: &str) -> Done<Node> {
-        let mut login = self.source_login();
-        login
-            .take_from(self.from.as_deref().unwrap_or_default())
-            .map_err(NodeError::Login)?;
-        // With TLS 1.3 only the first reply tells whether a certificate is wanted.
-        let greet = |mut node: Node| match node.query::<()>(&["PING"], REPLY_MAX) {
-            Ok(()) | Err(NodeError::Refused { .. }) => Ok(node),
-            Err(error) => Err(error),
-        };
-        Node::connect(address, &login)
-            .and_then(greet)
-            .map_err(|error| match error {
-                error @ (NodeError::Certificate { .. } | NodeError::Login(_)) => {
-                    Failure::Other(error.to_string().replace("--tls-", "--from-"))
-                }
-                NodeError::Address(address) => Failure::Other(format!(
-                    "--from {address}: expected a host that resolves, and a port"
-                )),
-                other => other.into(),
-            })
+    fn source(&self) -> Remote<'_> {
+        Remote {
+            flag: "--from",
+            url: self.from.as_deref().unwrap_or_default(),
+            login: self.source_login(),
+        }
     }
 
     fn sources(&self) -> Done<Sources> {
-        Sources::ask(Pipeline::new(
-            self.connect(self.from.as_deref().unwrap_or_default())?,
-        )?)
+        Sources::ask(Pipeline::new(self.source().connect()?)?)
     }
 
     fn copy_servers(self: &Arc<Self>, progress: &Arc<Progress>) -> Done<Ending> {
         let sources = self.sources()?;
         let (is_cluster, is_fulmar) = (sources.is_cluster, sources.is_fulmar);
-        // A node reports the changes to its own keys only.
-        if self.follow && is_cluster && is_fulmar {
-            return Err(Failure::Other(
-                "a cluster of Fulmar can't be followed; let the new nodes join it, and the old ones leave".to_owned(),
-            ));
-        }
         let job = |address: String| {
             let import = Arc::clone(self);
             move |progress: &Progress| import.copy_server(&address, is_cluster, is_fulmar, progress)
         };
         let ending = progress.watch(sources.addresses().into_iter().map(job).collect())?;
-        if let Ending::Well = ending {
+        // The scan and the mirror have watched a cluster of Fulmar, and its first node may be gone.
+        if matches!(ending, Ending::Well) && !(is_cluster && is_fulmar) {
             self.sources()?.confirm(&sources, self.follow)?;
         }
         Ok(ending)
@@ -185,22 +161,27 @@ impl Import {
         progress: &Progress,
     ) -> Done {
         let open = if is_fulmar {
-            Pipeline::to_all_keys
+            Pipeline::to_source
         } else {
             Pipeline::new
         };
-        let (mut source, mut loader) = (open(self.connect(address)?)?, self.loader(progress)?);
+        let (mut source, mut loader) = (
+            open(self.source().connect_to(address)?)?,
+            self.loader(progress)?,
+        );
         progress
             .total_count
             .fetch_add(scan::count(&mut source)?, Relaxed);
-        let copied = match (!self.scan).then(|| Replica::begin(self.connect(address)?)) {
+        let copied = match (!self.scan && !is_fulmar)
+            .then(|| Replica::begin(self.source().connect_to(address)?))
+        {
             Some(Ok(replica)) if self.follow => {
                 Follower::new(replica, loader, is_cluster, progress).run()
             }
             Some(Ok(mut replica)) => loader.load(|take| replica.read_data(take)),
             None | Some(Err(Failure::Node(NodeError::Refused { .. }))) => match self.follow {
-                true => follow_by_scan(source, loader, progress),
-                false => copy_by_scan(source, loader, progress),
+                true => Mirror::begin(source, loader, progress).and_then(Mirror::run),
+                false => scan::copy(source, loader, progress),
             },
             Some(Err(failure)) => Err(failure),
         };
@@ -214,24 +195,4 @@ impl Import {
             other => other.about(format!("the data of {address}")),
         })
     }
-}
-
-fn follow_by_scan(source: Pipeline, loader: Loader<'_>, progress: &Progress) -> Done {
-    match Tracking::begin(source.another()?.node) {
-        Err(Failure::Node(refusal @ NodeError::Refused { .. })) => Err(Failure::Other(format!(
-            "--follow needs PSYNC or CLIENT TRACKING, but {refusal}; without --follow the keys are copied once"
-        ))),
-        tracking => Mirror::new(source, tracking?, loader, progress).run(),
-    }
-}
-
-fn copy_by_scan(mut source: Pipeline, mut loader: Loader<'_>, progress: &Progress) -> Done {
-    scan::copy_libraries(&mut source, &mut loader, progress)?;
-    loader.load(|take| {
-        scan::list(&mut source, progress, |source, keys| {
-            let values = scan::dump(source, &keys, progress)?;
-            (values.iter())
-                .try_for_each(|(entry, payload)| rdb::read_payload((entry, payload), take))
-        })
-    })
 }

@@ -74,12 +74,64 @@ impl<'p> Loader<'p> {
         &mut self,
         read: impl FnOnce(&mut dyn FnMut(Record<'_>) -> Done) -> Done,
     ) -> Done {
+        self.stage = Stage::Dropped;
         let result = read(&mut |record| self.take(record));
         let flushed = self.flush();
         if result.is_err() && flushed.is_ok() && self.stage == Stage::Begun {
             self.take_back()?;
         }
         result.and(flushed)
+    }
+
+    /// Stores keys with the payloads of DUMP. Only Fulmar takes a payload in parts.
+    pub(super) fn load_payloads(&mut self, values: &[(Entry, Vec<u8>)]) -> Done {
+        if self.target.is_fulmar {
+            return self.load(|take| {
+                (values.iter())
+                    .try_for_each(|(entry, payload)| rdb::read_payload((entry, payload), take))
+            });
+        }
+        for (entry, payload) in values {
+            self.take(Record::Key(entry))?;
+            match rdb::needs_commands(payload) && !self.has_dropped() {
+                true => self.build(payload)?,
+                false => self.take(Record::Part(payload))?,
+            }
+        }
+        self.flush()
+    }
+
+    /// Makes the last key by ordinary commands.
+    fn build(&mut self, payload: &[u8]) -> Done {
+        self.flush()?;
+        self.pace(payload.len());
+        let (key, target) = (&self.entry.key, &mut self.target);
+        let mut sent = target.push(&[b"UNLINK", key]);
+        let read = rdb::as_commands(key, payload, &mut |args| {
+            if sent.is_ok() {
+                sent = target.push(args);
+            }
+        });
+        sent?;
+        if let Some(deadline) = self.entry.deadline {
+            target.push(&[b"PEXPIREAT", key, deadline.to_string().as_bytes()])?;
+        }
+        self.progress.copied_count.fetch_add(self.count(), Relaxed);
+        let replies = self.target.finish()?;
+        for error in (replies.iter().filter_map(error_in))
+            .chain(read.err().map(|_| "its payload is not valid".to_owned()))
+        {
+            if !(error.starts_with("ERR unknown command") && error.contains("HPEXPIREAT")) {
+                self.take_back()?;
+                self.leave_out(&error);
+                break;
+            }
+            (self.progress).leave_out(
+                &self.entry.key,
+                "only the TTLs of their fields, which need Redis 7.4 or Valkey 9",
+            );
+        }
+        Ok(())
     }
 
     /// Stores all keys of a scratch keyspace.

@@ -1,22 +1,17 @@
-//! Finds out whether Fulmar has lost keys during a migration, which no reply tells.
+//! Finds out whether a server or cluster has lost keys during a migration, which no reply tells.
 
 use std::collections::BTreeMap;
 use std::thread;
 
-use super::{Done, info_field};
+use super::info_field;
 use crate::node::{Node, PONG_MAX};
-use crate::tool::Target;
 
 /// The reply to INFO of each member, by its address; `None` if it gave none.
 pub(super) struct Losses(BTreeMap<String, Option<String>>);
 
 impl Losses {
     /// Reads the counters so far.
-    pub(super) fn read(target: &Target) -> Done<Self> {
-        Ok(Self::read_from(&mut target.connect()?))
-    }
-
-    pub(super) fn read_from(first: &mut Node) -> Self {
+    pub(super) fn read(first: &mut Node) -> Self {
         let (own, login) = (first.address().to_owned(), first.login().clone());
         let addresses = first.members().unwrap_or_default().into_iter().chain([own]);
         let ask = |address: String| {
@@ -56,9 +51,20 @@ impl Losses {
         self.counts(name).into_iter().map(rise).sum()
     }
 
-    /// Whether ranges have lost all their copies meanwhile, or may be beyond a partition.
-    pub(super) fn lacks_ranges_since(&self, earlier: &Self) -> bool {
+    /// The members' addresses, with their replies.
+    pub(super) fn members(&self) -> impl Iterator<Item = (&str, &str)> {
+        (self.0.iter())
+            .map(|(address, info)| (address.as_str(), info.as_deref().unwrap_or_default()))
+    }
+
+    /// Whether ranges have lost all their copies meanwhile.
+    pub(super) fn has_lost_ranges_since(&self, earlier: &Self) -> bool {
         self.rise_since(earlier, "cluster_lost_ranges") > 0
+    }
+
+    /// The same, or that some may be beyond a partition.
+    pub(super) fn lacks_ranges_since(&self, earlier: &Self) -> bool {
+        self.has_lost_ranges_since(earlier)
             || self
                 .counts("cluster_provisional")
                 .into_values()
@@ -66,8 +72,8 @@ impl Losses {
     }
 
     /// Prints what was lost since these counters were read; false if nothing was.
-    pub(super) fn report(&self, target: &Target) -> Done<bool> {
-        let now = Self::read(target)?;
+    pub(super) fn report(&self, first: &mut Node) -> bool {
+        let now = Self::read(first);
         let members_count = now
             .counts("cluster_members")
             .into_values()
@@ -80,7 +86,11 @@ impl Losses {
         }
         let evicted_count = now.rise_since(self, "evicted_keys");
         if evicted_count > 0 {
-            say!("Fulmar is full, and has evicted {evicted_count} keys meanwhile");
+            let is_fulmar = now
+                .members()
+                .any(|(_, info)| info_field(info, "fulmar_version").is_some());
+            let name = if is_fulmar { "Fulmar" } else { first.address() };
+            say!("{name} is full, and has evicted {evicted_count} keys meanwhile");
         }
         let has_failed = now.rise_since(self, "cluster_elections") > 0
             || (self.0.iter())
@@ -88,6 +98,6 @@ impl Losses {
         if has_failed {
             say!("a node of Fulmar has failed meanwhile, so its last writes may be lost");
         }
-        Ok(evicted_count > 0 || has_failed)
+        evicted_count > 0 || has_failed
     }
 }

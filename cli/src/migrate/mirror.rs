@@ -15,15 +15,22 @@ use super::pipeline::Pipeline;
 use super::progress::{Lag, Progress};
 use super::scan::{self, KEYS_PER_STEP, LARGE_BYTES};
 use super::tracking::{POLL_GAP, Tracking};
-use super::{Done, Failure, PATIENCE};
+use super::{Done, Failure, PATIENCE, info_field};
 use crate::node::NodeError;
 
 /// Large keys are copied again only at this interval.
 const LARGE_GAP: Duration = Duration::from_secs(30);
 /// It gives up after so many lost connections without catching up in between.
 const LOSSES_MAX: usize = 3;
+/// How long, and how often, it looks for a cluster's new primaries.
+const FAILOVER_MAX: Duration = Duration::from_secs(60);
+const FAILOVER_GAP: Duration = Duration::from_millis(500);
+/// The writes count as stopped if none comes for this long.
+const QUIET_MIN: Duration = Duration::from_millis(500);
 
 pub(super) struct Mirror<'p> {
+    /// The source's first address.
+    name: String,
     source: Pipeline,
     tracking: Tracking,
     loader: Loader<'p>,
@@ -40,14 +47,39 @@ pub(super) struct Mirror<'p> {
     streams: HashMap<u64, Vec<u8>>,
 }
 
+/// Connects anew, through the node at `address`.
+fn connect(source: &Pipeline, address: &str) -> Done<(Pipeline, Tracking)> {
+    let tracking = Tracking::begin(source.node.another(address)?)?;
+    Ok((source.another_at(tracking.primary())?, tracking))
+}
+
 impl<'p> Mirror<'p> {
-    pub(super) fn new(
-        source: Pipeline,
-        tracking: Tracking,
-        loader: Loader<'p>,
+    pub(super) fn begin(
+        mut source: Pipeline,
+        mut loader: Loader<'p>,
         progress: &'p Progress,
-    ) -> Self {
-        Self {
+    ) -> Done<Self> {
+        let identity = |server: &mut Pipeline| -> Done<_> {
+            let info = server.info("default")?;
+            Ok(["cluster_id", "run_id"]
+                .iter()
+                .find_map(|name| info_field(&info, name))
+                .map(str::to_owned))
+        };
+        if identity(&mut source)?
+            .zip(identity(&mut loader.target)?)
+            .is_some_and(|(one, other)| one == other)
+        {
+            return Err(Failure::Other("the target is the source".to_owned()));
+        }
+        let (source, tracking) = connect(&source, source.node.address()).map_err(|failure| match failure {
+            Failure::Node(refusal @ NodeError::Refused { .. }) => Failure::Other(format!(
+                "--follow needs PSYNC or CLIENT TRACKING, but {refusal}; without --follow the keys are copied once"
+            )),
+            other => other,
+        })?;
+        Ok(Self {
+            name: source.node.address().to_owned(),
             source,
             tracking,
             loader,
@@ -58,22 +90,27 @@ impl<'p> Mirror<'p> {
             large: HashSet::new(),
             large_copied_at: Instant::now(),
             streams: HashMap::new(),
-        }
+        })
     }
 
     pub(super) fn run(mut self) -> Done {
         let mut losses_count = 0;
         loop {
             let is_last = self.progress.is_ending.load(Relaxed);
-            match self.catch_up(is_last) {
+            match if is_last {
+                self.finish()
+            } else {
+                self.catch_up(false)
+            } {
                 Ok(()) if is_last => return Ok(()),
                 Ok(()) => {
                     losses_count = 0;
                     sleep(POLL_GAP);
                 }
+                Err(Failure::Unsettled) => self.reconnect()?,
                 Err(Failure::Node(
                     NodeError::Connection { address, .. } | NodeError::Silent(address),
-                )) if address == self.source.node.address() && losses_count < LOSSES_MAX => {
+                )) if address != self.loader.target.node.address() && losses_count < LOSSES_MAX => {
                     losses_count += 1;
                     self.reconnect()?;
                 }
@@ -84,16 +121,27 @@ impl<'p> Mirror<'p> {
 
     /// A source that has restarted may be empty, and would empty the target.
     fn reconnect(&mut self) -> Done {
-        let started = Instant::now();
-        while started.elapsed() < PATIENCE {
-            sleep(POLL_GAP);
-            let connect = || -> Done<_> {
-                Ok((
-                    self.source.another()?,
-                    Tracking::begin(self.source.another()?.node)?,
-                ))
-            };
-            match connect() {
+        let (patience, gap, causes) = match self.tracking.is_cluster() {
+            true => (
+                FAILOVER_MAX,
+                FAILOVER_GAP,
+                "its cluster has lost ranges, has no quorum, or is unreachable",
+            ),
+            false => (
+                PATIENCE,
+                POLL_GAP,
+                "it is unreachable, has restarted, or has had a failover",
+            ),
+        };
+        let (started, addresses) = (Instant::now(), self.tracking.addresses());
+        for address in addresses
+            .iter()
+            .cycle()
+            .take_while(|_| started.elapsed() < patience)
+        {
+            sleep(gap);
+            self.loader.target.keep_alive()?;
+            match connect(&self.source, address) {
                 Ok((_, tracking)) if !tracking.continues(&self.tracking) => break,
                 Ok(both) => {
                     (self.source, self.tracking) = both;
@@ -102,19 +150,36 @@ impl<'p> Mirror<'p> {
                 Err(_) => {}
             }
         }
-        Err(Failure::Other(format!(
-            "lost {}: it is unreachable, has restarted, or has had a failover",
-            self.source.node.address()
-        )))
+        Err(Failure::Other(format!("lost {}: {causes}", self.name)))
+    }
+
+    /// The last round, and a look at whether the writes have stopped. A key that has only expired is on neither side.
+    fn finish(&mut self) -> Done {
+        self.catch_up(true)?;
+        sleep(QUIET_MIN);
+        self.tracking.poll()?;
+        self.databases.extend(self.tracking.databases()?);
+        let mut is_written = self.tracking.changed.is_all;
+        for server in [&mut self.source, &mut self.loader.target] {
+            for &database in &self.databases {
+                if !is_written && server.select(database)? {
+                    (self.tracking.changed.keys.iter())
+                        .try_for_each(|key| server.push(&[b"EXISTS", key]))?;
+                    is_written = server.finish()?.contains(&redis::Value::Int(1));
+                }
+            }
+        }
+        self.progress.is_still_written.fetch_or(is_written, Relaxed);
+        Ok(())
     }
 
     /// Copies what has changed until now.
     fn catch_up(&mut self, is_last: bool) -> Done {
         self.loader.target.keep_alive()?;
-        self.source.keep_alive()?;
         self.tracking.poll()?;
+        self.source.keep_alive()?;
         let since = self.tracking.polled_at;
-        let copies_all = std::mem::take(&mut self.tracking.has_all_changed);
+        let copies_all = std::mem::take(&mut self.tracking.changed.is_all);
         if copies_all || is_last {
             scan::copy_libraries(&mut self.source, &mut self.loader, self.progress)?;
         }
@@ -126,15 +191,15 @@ impl<'p> Mirror<'p> {
         let lag = Lag {
             bytes: None,
             since: Some(since),
-            keys_count: self.tracking.changed.len(),
+            keys_count: self.tracking.changed.keys.len(),
         };
-        self.progress.set_lag(self.source.node.address(), lag);
+        self.progress.set_lag(&self.name, lag);
         Ok(())
     }
 
     /// First the keys that the target has, since some may be gone, and then the others.
     fn copy_all(&mut self) -> Done {
-        self.tracking.changed.clear();
+        self.tracking.changed.keys.clear();
         let mut before = std::mem::take(&mut self.copied);
         let copied = self.copy_all_after(&mut before);
         if copied.is_err() {
@@ -177,7 +242,7 @@ impl<'p> Mirror<'p> {
             (self.databases.iter())
                 .any(|&one| self.large.contains(&self.hasher.hash_one((one, key))))
         };
-        let mut keys: Vec<_> = (self.tracking.changed)
+        let mut keys: Vec<_> = (self.tracking.changed.keys)
             .extract_if(|key| takes_large || !is_large(key))
             .collect();
         self.progress
@@ -186,8 +251,7 @@ impl<'p> Mirror<'p> {
         if is_last {
             keys.extend(self.streams.values().cloned());
         }
-        let info = self.tracking.info("keyspace")?;
-        self.databases.extend(scan::databases_in(&info));
+        self.databases.extend(self.tracking.databases()?);
         for database in self.databases.clone() {
             (keys.chunks(KEYS_PER_STEP)).try_for_each(|keys| self.copy(database, keys))?;
         }
@@ -234,9 +298,6 @@ impl<'p> Mirror<'p> {
             self.progress
                 .pace(values.iter().map(|(_, payload)| payload.len()).sum());
         }
-        self.loader.load(|take| {
-            (values.iter())
-                .try_for_each(|(entry, payload)| rdb::read_payload((entry, payload), take))
-        })
+        self.loader.load_payloads(&values)
     }
 }

@@ -4,11 +4,13 @@
 //! RDB file ------+
 //! snapshot, AOF -+ (put together in a scratch keyspace)
 //! PSYNC ---------+--> records --> loader --> RESTORE
-//! SCAN and DUMP -+                                        export: SCAN and DUMP --> RDB file
+//! SCAN and DUMP -+
 //! PSYNC's commands ------------> follower --> the same commands
 //! tracking's changed keys -----> mirror --> DUMP and RESTORE again
 //! memcached's items ------------------------> MCSET
 //! ```
+//!
+//! An export reads by SCAN and DUMP. It writes an RDB file, or uses the loader and the mirror as an import does.
 
 /// Prints a line of the report.
 macro_rules! say {
@@ -34,6 +36,7 @@ mod memcached;
 mod mirror;
 mod pipeline;
 mod progress;
+mod remote;
 mod replica;
 mod scan;
 mod snapshots;
@@ -68,6 +71,10 @@ pub(crate) enum Failure {
     Snapshot(#[from] fulmar_shard::snapshot::Damage),
     #[error(transparent)]
     File(#[from] io::Error),
+    #[error(
+        "some ranges have no primary that answers from here and has a quorum; see fulmar cluster status"
+    )]
+    Unsettled,
     #[error("interrupted")]
     Interrupted,
     #[error("{0}")]

@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use redis::Value;
+use redis::{FromRedisValue, Value};
 
 use super::{Done, Failure};
 use crate::node::{Node, REPLY_MAX, info_field};
@@ -18,6 +18,8 @@ const ROOM_WAIT_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Pipeline {
     pub(super) node: Node,
+    /// Only [`Self::to_all_keys`] finds that out.
+    pub(super) is_fulmar: bool,
     database: u64,
     batch: Vec<u8>,
     batch_count: usize,
@@ -78,6 +80,7 @@ impl Pipeline {
         node.set_wait(REPLY_MAX)?;
         Ok(Self {
             node,
+            is_fulmar: false,
             database: 0,
             batch: Vec::new(),
             batch_count: 0,
@@ -90,20 +93,51 @@ impl Pipeline {
     /// The same for a server at which SCAN must see all keys. At Fulmar's ports for cluster clients it sees one node's.
     pub(super) fn to_all_keys(node: Node) -> Done<Self> {
         let mut server = Self::new(node)?;
+        // A user of Fulmar need not have the right to ask.
+        let info = server.info("server")?;
+        server.is_fulmar = info.is_empty() || info_field(&info, "fulmar_version").is_some();
         server.call(&[b"CLUSTER", b"PLAIN"], |_| false)?;
         let reply = server.call(&[b"EXISTS", b"{a}", b"{b}"], |_| false)?;
         match error_in(&reply).is_some_and(|error| error.starts_with("CROSSSLOT")) {
             true => Err(Failure::Other(format!(
-                "{} serves only a part of its cluster's keys; use a node's --port",
-                server.node.address()
+                "{} serves only a part of its cluster's keys; {}",
+                server.node.address(),
+                if server.is_fulmar {
+                    "use a node's --port"
+                } else {
+                    "a Redis Cluster can't be the target"
+                }
             ))),
             false => Ok(server),
         }
     }
 
-    /// A new connection to the same server.
+    /// The same for reading all keys, which must not change the order of eviction.
+    pub(super) fn to_source(node: Node) -> Done<Self> {
+        let mut server = Self::to_all_keys(node)?;
+        server.call(&[b"CLIENT", b"NO-TOUCH", b"ON"], is_passing)?;
+        Ok(server)
+    }
+
+    /// A new connection for reading from the same server.
     pub(super) fn another(&self) -> Done<Self> {
-        Self::new(self.node.another(self.node.address())?)
+        self.another_at(self.node.address())
+    }
+
+    /// The same for any node of its cluster.
+    pub(super) fn another_at(&self, address: &str) -> Done<Self> {
+        let open = if self.is_fulmar {
+            Self::to_source
+        } else {
+            Self::new
+        };
+        open(self.node.another(address)?)
+    }
+
+    /// A section of INFO; empty if that is refused.
+    pub(super) fn info(&mut self, section: &str) -> Done<String> {
+        let reply = self.call(&[b"INFO", section.as_bytes()], is_passing_or_unknown)?;
+        Ok(String::from_redis_value(reply).unwrap_or_default())
     }
 
     /// Keeps an idle connection open, and notices if it is lost. No reply may be outstanding.

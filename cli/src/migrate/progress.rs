@@ -22,6 +22,8 @@ const CLEANUP_MAX: Duration = Duration::from_secs(3);
 const REASONS_MAX: usize = 50;
 const EXAMPLES_MAX: usize = 3;
 const EXAMPLE_BYTES_MAX: usize = 60;
+/// The one reason that leaves the exit code at 0: backup scripts rely on that, and no option could keep the flags.
+pub(super) const ONLY_FLAGS: &str = "only their memcached flags, which Redis's format can't carry";
 
 #[derive(Default)]
 pub(super) struct Progress {
@@ -33,6 +35,8 @@ pub(super) struct Progress {
     pub(super) followed_count: AtomicU64,
     /// The followers are to catch up and end, and a copy is to stop.
     pub(super) is_ending: AtomicBool,
+    /// A mirror has seen writes after its last round.
+    pub(super) is_still_written: AtomicBool,
     /// In bytes a second; 0 for no limit.
     rate: u64,
     state: Mutex<State>,
@@ -203,7 +207,9 @@ impl Progress {
             );
         }
         match ending {
-            Ok(Ending::Well) if !left_out.is_empty() => Ok(Ending::Unwell),
+            Ok(Ending::Well) if left_out.keys().any(|reason| reason != ONLY_FLAGS) => {
+                Ok(Ending::Unwell)
+            }
             other => other,
         }
     }

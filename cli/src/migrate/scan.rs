@@ -10,7 +10,7 @@ use redis::{FromRedisValue, Value};
 use super::loader::Loader;
 use super::losses::Losses;
 use super::pipeline::{Pipeline, error_in, is_passing_or_unknown};
-use super::progress::Progress;
+use super::progress::{ONLY_FLAGS, Progress};
 use super::{Done, Failure, info_field, unix_ms};
 
 /// So many values are in memory at a time.
@@ -65,6 +65,14 @@ pub(super) fn databases_in(info: &str) -> impl Iterator<Item = u64> {
     (info.lines()).filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok())
 }
 
+/// Copies all keys and libraries once.
+pub(super) fn copy(mut source: Pipeline, mut loader: Loader<'_>, progress: &Progress) -> Done {
+    copy_libraries(&mut source, &mut loader, progress)?;
+    list(&mut source, progress, |source, keys| {
+        loader.load_payloads(&dump(source, &keys, progress)?)
+    })
+}
+
 pub(super) fn copy_libraries(
     source: &mut Pipeline,
     loader: &mut Loader<'_>,
@@ -103,16 +111,16 @@ pub(super) fn list(
     mut take: impl FnMut(&mut Pipeline, Vec<Vec<u8>>) -> Done,
 ) -> Done {
     let mut epoch = epoch_of(server)?;
-    let before = epoch.is_some().then(|| Losses::read_from(&mut server.node));
+    let before = epoch.is_some().then(|| Losses::read(&mut server.node));
     let mut has_changed = |server: &mut Pipeline| -> Done<bool> {
         Ok(std::mem::replace(&mut epoch, epoch_of(server)?) != epoch)
     };
     for _ in 0..SCANS_MAX {
         list_once(server, progress, &mut take)?;
         if !has_changed(server)? {
-            if before.is_some_and(|before| {
-                Losses::read_from(&mut server.node).lacks_ranges_since(&before)
-            }) {
+            if before
+                .is_some_and(|before| Losses::read(&mut server.node).lacks_ranges_since(&before))
+            {
                 progress.leave_out_unnamed("the keys of ranges whose nodes have failed".to_owned());
             }
             return Ok(());
@@ -148,8 +156,7 @@ fn copies_to_fill(server: &mut Pipeline) -> Done<u64> {
 }
 
 fn epoch_of(server: &mut Pipeline) -> Done<Option<String>> {
-    let reply = server.call(&[b"INFO", b"cluster"], is_passing_or_unknown)?;
-    let info = String::from_redis_value(reply).unwrap_or_default();
+    let info = server.info("cluster")?;
     Ok(info_field(&info, "cluster_epoch").map(str::to_owned))
 }
 
@@ -183,7 +190,11 @@ pub(super) fn leave_out_databases(first: u64, reason: &str, progress: &Progress)
 /// A full node of Fulmar can't pass a long reply on, but the key's own node sends it in steps.
 fn dump_at_owner(server: &mut Pipeline, key: &[u8]) -> Option<Value> {
     server.node.members().ok()?.iter().find_map(|address| {
-        let mut member = Pipeline::to_all_keys(server.node.another(address).ok()?).ok()?;
+        let mut member = Pipeline::to_source(server.node.another(address).ok()?).ok()?;
+        member
+            .select(server.database())
+            .ok()
+            .filter(|&has_it| has_it)?;
         member
             .call(&[b"DUMP", key], is_passing_or_unknown)
             .ok()
@@ -268,5 +279,23 @@ pub(super) fn dump(
                 .for_each(|error| progress.leave_out(key, &error)),
         }
     }
+    if server.is_fulmar && server.database() == 0 {
+        report_flags(server, &values, progress)?;
+    }
     Ok(values)
+}
+
+/// A payload has no room for memcached's flags.
+fn report_flags(server: &mut Pipeline, values: &[(Entry, Vec<u8>)], progress: &Progress) -> Done {
+    let strings = values.iter().filter(|(_, payload)| rdb::is_string(payload));
+    let keys: Vec<_> = strings.map(|(entry, _)| &entry.key).collect();
+    (keys.iter()).try_for_each(|key| server.push(&[b"MCGET", key, b"mg", b"f u"]))?;
+    for (key, reply) in keys.into_iter().zip(server.finish()?) {
+        if String::from_redis_value(reply)
+            .is_ok_and(|line| line.starts_with("HD f") && !line.starts_with("HD f0"))
+        {
+            progress.leave_out(key, ONLY_FLAGS);
+        }
+    }
+    Ok(())
 }

@@ -83,6 +83,15 @@ pub(super) enum Compression {
     Off,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum ReplicationInfo {
+    /// Each node that takes writes says master, and a replica's line has Fulmar's own fields too
+    Fulmar,
+    /// In the layout whole only the primary says master, and a replica's line has only Redis's fields
+    Redis,
+}
+
 /// See [`Eviction`].
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]

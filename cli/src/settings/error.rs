@@ -22,10 +22,14 @@ pub(crate) enum SettingsError {
         column: usize,
         what: String,
     },
-    #[error("{path} is a configuration of Redis. Here it reads:\n\n{lines}\n`fulmar convert {path} > fulmar.toml` writes that for --config", path = path.display())]
-    RedisConf { path: PathBuf, lines: String },
-    #[error("{} is not a configuration of Redis", .0.display())]
-    NoRedisConf(PathBuf),
+    #[error("{path} is a configuration of {program}. Here it reads:\n\n{lines}\n`fulmar convert {path} > fulmar.toml` writes that for --config", path = path.display())]
+    Unconverted {
+        path: PathBuf,
+        program: &'static str,
+        lines: String,
+    },
+    #[error("{} is not a configuration of Redis, Sentinel or memcached", .0.display())]
+    NotConvertible(PathBuf),
     #[error("--cpus {0}: expected numbers and ranges, such as 0,2-5")]
     CpuList(String),
     #[error("--shares: {0}")]
@@ -36,6 +40,8 @@ pub(crate) enum SettingsError {
     NoUnixSocket,
     #[error("--no-tcp needs a Unix socket, and allows no port and no cluster")]
     NoTcp,
+    #[error("--open-sentinel needs a --sentinel-port other than --port and --tls-port")]
+    OpenSentinel,
     #[error("--snapshot-every and --snapshot-max-age need --snapshot-dir")]
     NoSnapshotDirectory,
     #[error(

@@ -10,7 +10,7 @@ use serde::{Deserializer, Serialize, Serializer};
 use toml::Spanned;
 use toml::de::DeTable;
 
-use super::redis_conf::Translation;
+use super::convert::Translation;
 use super::reload::by_name;
 use super::{Settings, SettingsError};
 
@@ -27,7 +27,8 @@ pub(super) fn read(path: &Path) -> Result<Settings, SettingsError> {
     let text = with_underscores(&read_text(path)?);
     toml::from_str(&text).map_err(|error| {
         if let Some(translation) = Translation::of(&text) {
-            return SettingsError::RedisConf {
+            return SettingsError::Unconverted {
+                program: translation.program,
                 path: path.into(),
                 lines: translation.text(false),
             };

@@ -8,6 +8,8 @@ impl Settings {
             config: self.config,
             bind: self.bind.or(file.bind),
             port: self.port.or(file.port),
+            open_sentinel: self.open_sentinel || file.open_sentinel,
+            replication_info: self.replication_info.or(file.replication_info),
             sentinel_port: self.sentinel_port.or(file.sentinel_port),
             sentinel_names: self.sentinel_names.or(file.sentinel_names),
             unix_socket: self.unix_socket.or(file.unix_socket),

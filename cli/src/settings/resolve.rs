@@ -11,6 +11,7 @@ use fulmar_server::{
     SHARD_BYTES_MIN, UnixSocket, base_bytes_max,
 };
 
+use super::choices::ReplicationInfo;
 use super::choices::{DispatchMode, IoChoice, Switch};
 use super::permissions::Permissions;
 use super::reload::Tunable;
@@ -62,16 +63,7 @@ impl Settings {
             memory_max: _,
             parameters,
         } = settings.tunable()?;
-        let value_size = settings
-            .max_value_size
-            .unwrap_or(Size(VALUE_BYTES_MAX as u64));
-        if !(1..=512 << 20).contains(&value_size.0) {
-            return Err(SettingsError::ValueSize(value_size));
-        }
-        let databases = settings.databases.unwrap_or(DATABASES);
-        if !(1..=DATABASES_COUNT_MAX).contains(&databases) {
-            return Err(SettingsError::DatabasesCount(databases));
-        }
+        let (value_size, databases) = (settings.value_size()?, settings.databases()?);
         let http_port = settings
             .http_port
             .unwrap_or(if settings.no_tcp { 0 } else { HTTP_PORT });
@@ -87,6 +79,8 @@ impl Settings {
             sentinel_port: settings.sentinel_port.filter(|&port| port != 0),
             sentinel_names: (settings.sentinel_names.clone())
                 .unwrap_or_else(|| vec![SENTINEL_NAME.to_owned()]),
+            is_sentinel_open: settings.is_sentinel_open()?,
+            has_redis_roles: settings.replication_info == Some(ReplicationInfo::Redis),
             unix_socket: settings.socket_at(settings.unix_socket.as_ref())?,
             memcached: MemcachedConfig {
                 port: settings.memcached_port.filter(|&port| port != 0),
@@ -177,6 +171,31 @@ impl Settings {
             ip => ip,
         };
         Ok(SocketAddr::new(ip, settings.resp_port()))
+    }
+
+    pub(super) fn value_size(&self) -> Result<Size, SettingsError> {
+        let size = self.max_value_size.unwrap_or(Size(VALUE_BYTES_MAX as u64));
+        (1..=512 << 20)
+            .contains(&size.0)
+            .then_some(size)
+            .ok_or(SettingsError::ValueSize(size))
+    }
+
+    pub(super) fn databases(&self) -> Result<u8, SettingsError> {
+        let count = self.databases.unwrap_or(DATABASES);
+        (1..=DATABASES_COUNT_MAX)
+            .contains(&count)
+            .then_some(count)
+            .ok_or(SettingsError::DatabasesCount(count))
+    }
+
+    fn is_sentinel_open(&self) -> Result<bool, SettingsError> {
+        let is_shared =
+            [None, Some(0), Some(self.resp_port()), self.tls_port].contains(&self.sentinel_port);
+        match self.open_sentinel && is_shared {
+            true => Err(SettingsError::OpenSentinel),
+            false => Ok(self.open_sentinel),
+        }
     }
 
     fn check_no_tcp(&self) -> Result<(), SettingsError> {

@@ -60,6 +60,9 @@ impl Cache {
             | self.remove_flushed(work_max)
             | (self.sort(work_max)
                 || self.is_divided() && may_shrink && self.advance_shares(work_max));
+        if self.is_expiry_paused() {
+            return has_more || self.has_dead_trees();
+        }
         for _ in 0..work_max {
             match self.wheel.step(&mut self.slab, self.held_at.unwrap_or(now)) {
                 Step::Moved => {}
@@ -79,7 +82,8 @@ impl Cache {
             false => self
                 .wheel
                 .next_due()
-                .filter(|&due| self.held_at.is_none_or(|held| due <= held)),
+                .filter(|&due| self.held_at.is_none_or(|held| due <= held))
+                .map(|due| due.max(self.expiry_paused_until)),
         }
     }
 
@@ -95,6 +99,16 @@ impl Cache {
             time.is_none_or(|time| (self.wheel.time_ms()..=self.latest.0).contains(&time.0))
         );
         self.held_at = time;
+    }
+
+    /// Until then, only a write to its key removes an expired item. To other calls it is missing all the same.
+    pub fn pause_expiry(&mut self, until: Time) {
+        self.expiry_paused_until = until;
+    }
+
+    /// Whether that holds at the latest time.
+    pub fn is_expiry_paused(&self) -> bool {
+        self.latest < self.expiry_paused_until
     }
 
     /// Sets the clock back for such a command, or forward again. Returns what it showed.

@@ -136,6 +136,8 @@ pub struct Cache {
     latest: Time,
     /// See [`Cache::hold_expiry`].
     held_at: Option<Time>,
+    /// See [`Cache::pause_expiry`].
+    expiry_paused_until: Time,
     /// Counts items that have left or moved: tells whether a handle that was found before an allocation is
     /// still valid.
     handle_generation: u64,
@@ -234,6 +236,7 @@ impl Cache {
             leases: LeaseTable::new(),
             latest: Time(0),
             held_at: None,
+            expiry_paused_until: Time(0),
             handle_generation: 0,
             uncommitted_count: 0,
             compression: compress::Compression::default(),

@@ -255,7 +255,9 @@ impl Cache {
         let now = self.observe(now);
         let handle = self.find(key)?;
         if !self.is_live_at(handle, now) {
-            self.expire_if_due(key, handle);
+            if !self.is_expiry_paused() {
+                self.expire_if_due(key, handle);
+            }
             return None;
         }
         Some(handle)

@@ -251,8 +251,13 @@ impl Map {
                     text += &format!("*{}\r\n:{first}\r\n:{last}\r\n", 2 + nodes.len());
                     for node in nodes {
                         let (host, port) = node.rsplit_once(':').expect("an address");
-                        text += &format!("*3\r\n${}\r\n{host}\r\n:{port}\r\n", host.len());
+                        text += &format!("*4\r\n${}\r\n{host}\r\n:{port}\r\n", host.len());
                         text += &format!("${}\r\n{cluster}\r\n", cluster.len());
+                        // Each node has a zone of its own, named like its address.
+                        text += &format!(
+                            "*2\r\n$17\r\navailability-zone\r\n${}\r\n{node}\r\n",
+                            node.len()
+                        );
                     }
                 }
                 Some(Action::reply(text))

@@ -47,6 +47,7 @@ pub struct Options {
     pub(crate) backoff_max: Duration,
     pub(crate) refresh_interval: Duration,
     pub(crate) read_from: ReadFrom,
+    pub(crate) zone: Option<Arc<str>>,
     pub(crate) hot_keys_interval: Option<Duration>,
     pub(crate) reply_bytes_max: usize,
     pub(crate) compute_grace: Duration,
@@ -86,6 +87,7 @@ impl Default for Options {
             backoff_max: Duration::from_millis(200),
             refresh_interval: Duration::from_secs(30),
             read_from: ReadFrom::Primary,
+            zone: None,
             hot_keys_interval: Some(Duration::from_millis(500)),
             reply_bytes_max: REPLY_BYTES_MAX,
             compute_grace: Duration::ZERO,
@@ -235,6 +237,14 @@ impl Options {
     #[must_use]
     pub fn read_from(mut self, read_from: ReadFrom) -> Self {
         self.read_from = read_from;
+        self
+    }
+
+    /// Reads at a node with this `--zone`, if one has the key: at its primary, or else at a replica, which may lack the latest
+    /// writes. For other keys [`read_from`](Self::read_from) decides.
+    #[must_use]
+    pub fn prefer_zone(mut self, zone: &str) -> Self {
+        self.zone = Some(zone.into());
         self
     }
 

@@ -307,13 +307,23 @@ impl Router {
             return to(address, at_owner);
         }
         let is_new_read = request.may_be_old() && attempts.is_first() && !is_kept;
+        let zone = self.options.zone.as_deref().filter(|_| is_new_read);
+        let is_near = |address: &&Arc<str>| zone.is_some_and(|zone| map.is_in_zone(address, zone));
+        let any_near = |all: &[Arc<str>]| {
+            fastrand::choice(Vec::from_iter(all.iter().filter(is_near))).cloned()
+        };
         let has_others = map.nodes().len() > 1;
         if is_new_read && has_others && request.is_get() && self.hot.may_be_read_anywhere(key) {
-            return to(any_node(), Role::Plain);
+            return to(any_near(map.nodes()).unwrap_or_else(any_node), Role::Plain);
         }
         let Some(holders) = map.holders(slot) else {
             return to(any_node(), at_owner);
         };
+        if is_near(&&holders.primary) {
+            return to(Arc::clone(&holders.primary), at_owner);
+        } else if let Some(address) = any_near(&holders.replicas) {
+            return to(address, Role::Replica);
+        }
         let replica = match self.options.read_from {
             ReadFrom::Replica if is_new_read => fastrand::choice(holders.replicas.iter()),
             ReadFrom::Any if is_new_read => holders

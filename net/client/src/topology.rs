@@ -3,6 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::name::address;
 use crate::slot::SLOTS_COUNT;
 use crate::value::Value;
@@ -31,6 +33,8 @@ pub(crate) struct Topology {
     nodes: Box<[Arc<str>]>,
     /// The addresses of primaries and replicas.
     endpoints: HashSet<Arc<str>>,
+    /// By address.
+    zones: HashMap<Arc<str>, Bytes>,
 }
 
 const NOBODY: u16 = u16::MAX;
@@ -54,6 +58,7 @@ impl Topology {
             slots,
             nodes,
             endpoints,
+            zones: HashMap::new(),
         }
     }
 
@@ -80,6 +85,7 @@ impl Topology {
             slots,
             addresses,
             clusters,
+            zones,
             ..
         } = builder;
         let cluster = match clusters.len() {
@@ -94,6 +100,7 @@ impl Topology {
             slots: slots.into(),
             nodes,
             endpoints,
+            zones,
         };
         (!is_empty).then_some(map)
     }
@@ -123,6 +130,10 @@ impl Topology {
         fastrand::choice(self.nodes.iter())
     }
 
+    pub(crate) fn is_in_zone(&self, address: &str, zone: &str) -> bool {
+        self.zones.get(address).is_some_and(|own| own == zone)
+    }
+
     /// Whether an endpoint is in the map.
     pub(crate) fn has(&self, address: &str) -> bool {
         self.endpoints.contains(address)
@@ -139,6 +150,7 @@ struct Builder<'a> {
     slots: Vec<u16>,
     /// The clusters in the ids of the endpoints.
     clusters: HashSet<Option<u64>>,
+    zones: HashMap<Arc<str>, Bytes>,
 }
 
 impl Builder<'_> {
@@ -182,10 +194,26 @@ impl Builder<'_> {
         let name = fields.next().and_then(|name| name.into_bytes().ok()?);
         self.clusters.insert(name.as_deref().and_then(cluster_of));
         let known = self.addresses.entry(address);
-        Some(Arc::clone(
-            known.or_insert_with_key(|address| address.as_str().into()),
-        ))
+        let address = Arc::clone(known.or_insert_with_key(|address| address.as_str().into()));
+        if let Some(zone) = fields.next().and_then(zone_in) {
+            self.zones.insert(Arc::clone(&address), zone);
+        }
+        Some(address)
     }
+}
+
+/// From the names and values that follow an endpoint's id.
+fn zone_in(pairs: Value) -> Option<Bytes> {
+    pairs
+        .into_array()
+        .ok()?
+        .chunks(2)
+        .find_map(|pair| match pair {
+            [Value::Bytes(name), Value::Bytes(zone)] if name == "availability-zone" => {
+                Some(zone.clone())
+            }
+            _ => None,
+        })
 }
 
 /// The cluster in an endpoint's id: its first 16 digits of 40.

@@ -37,6 +37,8 @@ pub enum DatagramKind {
     Absence,
     /// Whether a node wants to hear this from the others, and which of its ranges are in its snapshot.
     SavedRanges,
+    /// The receiver is to take over from the sole primary of this term.
+    Failover,
 }
 
 /// A datagram that is undamaged and comes from a node with the secret.
@@ -74,6 +76,7 @@ impl DatagramKind {
             Self::StepDown => 5,
             Self::Absence => 6,
             Self::SavedRanges => 7,
+            Self::Failover => 8,
         }
     }
 
@@ -86,6 +89,7 @@ impl DatagramKind {
             5 => Some(Self::StepDown),
             6 => Some(Self::Absence),
             7 => Some(Self::SavedRanges),
+            8 => Some(Self::Failover),
             _ => None,
         }
     }

@@ -236,7 +236,8 @@ fn export(store: &mut Store, dialect: Dialect) -> Vec<u8> {
             writer.add(&entry, payload).expect("it is valid");
         }
     }
-    writer.finish().expect("it is in memory")
+    writer.finish().expect("it is in memory");
+    std::mem::take(writer.output())
 }
 
 #[test]

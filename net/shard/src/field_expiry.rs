@@ -15,7 +15,9 @@ impl Shard {
         let (mut work, mut bytes) = (0, Vec::new());
         while work < work_max && self.cache.next_field_deadline() <= now.for_fields() {
             if let Some(key) = self.cache.take_due_hash(&mut bytes) {
-                let is_writable = may_write && self.can_serve(key.plain_range(), Access::Write);
+                let is_writable = may_write
+                    && !self.cache.is_expiry_paused()
+                    && self.can_serve(key.plain_range(), Access::Write);
                 if self.consumers.locks.has_key(key.bytes()) {
                     self.cache
                         .restart_field_timer(&key, FieldDeadline::at(now.unix_ms + RETRY_MS));

@@ -49,10 +49,11 @@ impl Now {
         Time(self.time.0.saturating_add_signed(self.ms_until(deadline)))
     }
 
-    /// The Unix time of an earlier `time`, in milliseconds.
+    /// The Unix time of `time`, in milliseconds.
     pub fn unix_ms_at(self, time: Time) -> i64 {
         self.unix_ms
             .saturating_sub_unsigned(self.time.0.saturating_sub(time.0))
+            .saturating_add(self.ms_left(time))
     }
 
     /// Milliseconds left until `time`; 0 if it is past.

@@ -10,6 +10,10 @@ use crate::{Now, Shard};
 pub struct ReplicationStats {
     /// Events since the start.
     pub counts: Counts,
+    /// All writes so far to the ranges whose primary this node is.
+    pub led_writes: u64,
+    /// Those that it has of the ranges that it follows.
+    pub followed_writes: u64,
     /// The nodes that follow ranges of this one.
     pub followers: Vec<FollowerLag>,
 }
@@ -37,6 +41,8 @@ impl ReplicationStats {
     /// Adds the statistics of another shard of the node.
     pub fn add(&mut self, other: &Self) {
         self.counts += other.counts;
+        self.led_writes += other.led_writes;
+        self.followed_writes += other.followed_writes;
         other.followers.iter().for_each(|lag| self.add_lag(lag));
     }
 
@@ -66,8 +72,11 @@ impl Shard {
         let Some(replication) = self.replication() else {
             return ReplicationStats::default();
         };
+        let (led_writes, followed_writes) = replication.writes_counts();
         let mut stats = ReplicationStats {
             counts: replication.counts(),
+            led_writes,
+            followed_writes,
             followers: Vec::new(),
         };
         for lag in replication.lags(now.cluster_time()) {
@@ -103,6 +112,8 @@ mod tests {
             ms,
         };
         let stats = |followers| ReplicationStats {
+            led_writes: 0,
+            followed_writes: 0,
             counts: Counts {
                 full_syncs: 1,
                 divergent_keys: 2,

@@ -349,6 +349,11 @@ impl Shard {
         }
     }
 
+    /// Removes no expired key or field before this time.
+    pub fn pause_expiry(&mut self, until: Time) {
+        self.cache.pause_expiry(until);
+    }
+
     /// Sets the number of accesses per second that make a key hot; 0: no key is.
     pub fn detect_hot_keys(&mut self, per_second: u32) {
         let seed = self.random.next();

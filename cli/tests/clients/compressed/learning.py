@@ -20,7 +20,7 @@ def overview(link):
 @check(timeout=90, **ONCE)
 def each_prefix_shows_what_it_saves(context):
     kinds, numbers = {"page": "one", "row": "two", "zip": "noise", "secret": "one"}, range(8_500)
-    with context.serve(max_memory="64MiB", compression="auto", compression_exempt="token,secret:") as server, Connection(server.port) as link:
+    with context.serve(max_memory="74MiB", compression="auto", compression_exempt="token,secret:") as server, Connection(server.port) as link:
         for prefix, kind in kinds.items():
             require(info(link, "used_memory_compression") == 0, "it compresses while memory is plenty")
             write(link, kind, numbers, prefix)

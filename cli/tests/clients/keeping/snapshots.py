@@ -305,3 +305,18 @@ def protected_keys_load_at_any_age(context):
         with context.serve(snapshot_dir=str(folder), **options) as server, loaded(server.port) as link:
             equal(link.ok("LLEN", "jobs"), count, f"jobs with {options}")
         require(count or old in [file.read_bytes() for file in folder.iterdir()], "the unused file is overwritten")
+
+
+@check(timeout=60, **ONCE)
+def an_unchanged_server_writes_none_and_its_last_stays_young(context):
+    options = {"snapshot_dir": tempfile.mkdtemp(), "snapshot_every": 1, "snapshot_max_age": 4}
+    file = pathlib.Path(options["snapshot_dir"], "cache.snapshot")
+    with crashing(context, **options) as server, loaded(server.port) as link:
+        for change in ("SET", "key", 1), ("SWAPDB", 0, 1):
+            link.ok(*change)
+            time.sleep(3)
+        written = file.stat().st_mtime_ns
+        time.sleep(5)
+        equal(file.stat().st_mtime_ns, written, "the time of the file")
+    with crashing(context, **options) as server, loaded(server.port) as link:
+        equal((link.ok("SELECT", 1), link.ok("GET", "key")), (b"OK", b"1"), "after a crash")

@@ -133,6 +133,16 @@ impl Replication {
         }
     }
 
+    /// The sums of the positions of the ranges that it leads, and of those that it follows. O(ranges).
+    pub fn writes_counts(&self) -> (u64, u64) {
+        self.copies
+            .iter()
+            .fold((0, 0), |(led, followed), copy| match copy.source() {
+                Some(_) => (led, followed + copy.seq.0),
+                None => (led + u64::from(copy.is_primary()) * copy.seq.0, followed),
+            })
+    }
+
     /// How far each follower's core is behind.
     pub fn lags(&self, now: Time) -> impl Iterator<Item = Lag> + '_ {
         self.senders.iter().map(move |sender| {

@@ -36,6 +36,8 @@ impl FormatLevel {
     pub const LEASES: Self = Self::MERGES;
     /// Followers hold back parts of transactions.
     pub const HOLDS: Self = Self::MERGES;
+    /// Nodes take the steps of a backup, and `SENTINEL FAILOVER` from each other.
+    pub const BACKUPS: Self = Self::MERGES;
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::MERGES;
 

@@ -4,6 +4,7 @@ mod collections;
 mod forms;
 mod libraries;
 mod payload;
+pub(crate) mod range_step;
 pub mod rdb;
 mod streams;
 

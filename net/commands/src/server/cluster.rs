@@ -57,6 +57,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key cursor count (DELETE|COUNT) pattern...")
         .ruled_like("cluster|reset")
         .docs(FULMAR, "O(1)", "Between nodes: take a step of DELMATCH in a key's range"),
+    read(("cluster|dumpstep", 4), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO", "access"])), crate::data::dump::range_step::step)
+        .syntax("key cursor")
+        .ruled_like("sync")
+        .docs(FULMAR, "O(1)", "Between nodes: take a step of SYNC in a key's range"),
     server(("cluster|myshardid", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::MyShardId)))
         .ruled_like("cluster|myid")
         .tips(&["nondeterministic_output"])

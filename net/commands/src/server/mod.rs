@@ -3,6 +3,7 @@
 #![allow(clippy::wildcard_imports, reason = "`declare` is made for it")]
 
 pub(crate) mod acl;
+pub(crate) mod backup;
 pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod connection;
@@ -15,6 +16,7 @@ pub(crate) mod sentinel;
 pub(crate) mod shares;
 pub(crate) mod transactions;
 
+pub use self::backup::{Backup, NO_REDIS_REPLICAS};
 pub use parsed::*;
 pub use scripts::parse_eval;
 

@@ -98,6 +98,8 @@ pub enum ConnectionCommand<'a> {
     Unwatch,
     /// CLUSTER subcommands.
     Cluster(ClusterCommand<'a>),
+    /// REPLCONF
+    ReplicaOptions(Option<super::Backup>),
     /// SENTINEL subcommands, with the name of a master; without one, for all names.
     Sentinel(SentinelCommand, Option<&'a [u8]>),
     /// READONLY: reads may be answered by a replica.
@@ -123,6 +125,10 @@ pub enum SentinelCommand {
     Sentinels,
     /// SENTINEL CKQUORUM
     CheckQuorum,
+    /// SENTINEL FAILOVER
+    Failover,
+    /// SENTINEL RESET, with a pattern of names
+    Reset,
     /// SENTINEL MYID
     OwnId,
 }

@@ -43,6 +43,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("sentinel|myid", 2), Group::Cluster, ALWAYS, |_| Ok(Command::Sentinel(SentinelCommand::OwnId, None)))
         .ruled_like(RULE)
         .docs("6.2.0", "O(nodes)", "Get the id of this node"),
+    server(("sentinel|failover", 3), Group::Cluster, OPERATOR, |args| Ok(Command::Sentinel(SentinelCommand::Failover, Some(args[2]))))
+        .syntax("name")
+        .ruled_like("cluster|failover")
+        .docs("2.8.4", "O(nodes)", "Hand all keys over to a replica, in the layout whole"),
+    server(("sentinel|reset", 3), Group::Cluster, OPERATOR, |args| Ok(Command::Sentinel(SentinelCommand::Reset, Some(args[2]))))
+        .syntax("pattern")
+        .ruled_like("cluster|failover")
+        .docs("2.8.4", "O(names)", "Stop counting the nodes that are gone"),
     server(("sentinel|help", 2), Group::Cluster, ALWAYS, help)
         .ruled_like(RULE)
         .docs("6.2.0", "O(1)", "List the subcommands"),

@@ -18,6 +18,7 @@ impl CommandId {
     pub const CLIENT_TRACKING: Self = Self::named("client|tracking");
     pub const CLUSTER_DIGEST: Self = Self::named("cluster|digest");
     pub const CLUSTER_DELSTEP: Self = Self::named("cluster|delstep");
+    pub const CLUSTER_DUMPSTEP: Self = Self::named("cluster|dumpstep");
     pub const DELMATCH: Self = Self::named("delmatch");
     pub const OVERVIEW: Self = Self::named("overview");
     pub const PREFIXES: Self = Self::named("prefixes");

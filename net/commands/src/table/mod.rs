@@ -70,6 +70,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     server::pubsub::COMMANDS,
     server::cluster::COMMANDS,
     server::sentinel::COMMANDS,
+    server::backup::COMMANDS,
 ];
 
 const COUNT: usize = {

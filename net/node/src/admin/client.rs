@@ -80,9 +80,9 @@ pub(super) fn answer(
             reply.integer(blocked.is_some().into());
         }
         ClientCommand::Pause { ms, only_writes } => {
-            node.process()
-                .clients
-                .pause(Some((Time(now.time.0.saturating_add(ms)), only_writes)));
+            let until = Time(now.time.0.saturating_add(ms));
+            node.process().clients.pause(Some((until, only_writes)));
+            node.change_shards(|shard| shard.pause_expiry(until));
             node.process().access.renew();
             reply.ok();
         }
@@ -94,6 +94,7 @@ pub(super) fn answer(
         }
         ClientCommand::Unpause => {
             node.process().clients.pause(None);
+            node.change_shards(|shard| shard.pause_expiry(Time(0)));
             node.process().access.renew();
             reply.ok();
         }

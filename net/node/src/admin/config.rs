@@ -42,6 +42,7 @@ pub(crate) enum NotChangeable {
 enum Parameter {
     Aclfile,
     Appendonly,
+    AvailabilityZone,
     Bind,
     BusyReplyThreshold,
     ClientOutputBufferLimit,
@@ -60,6 +61,7 @@ enum Parameter {
     Port,
     ProtectedMode,
     ProtoMaxBulkLen,
+    ReplicaReadOnly,
     Requirepass,
     Save,
     ScriptTimeLimit,
@@ -82,9 +84,10 @@ enum Parameter {
 }
 
 /// All parameters, sorted by name.
-const PARAMETERS: [(&str, Parameter); 38] = [
+const PARAMETERS: [(&str, Parameter); 41] = [
     ("aclfile", Parameter::Aclfile),
     ("appendonly", Parameter::Appendonly),
+    ("availability-zone", Parameter::AvailabilityZone),
     ("bind", Parameter::Bind),
     // Two names of the same parameter.
     ("busy-reply-threshold", Parameter::BusyReplyThreshold),
@@ -111,9 +114,11 @@ const PARAMETERS: [(&str, Parameter); 38] = [
     ("port", Parameter::Port),
     ("protected-mode", Parameter::ProtectedMode),
     ("proto-max-bulk-len", Parameter::ProtoMaxBulkLen),
+    ("replica-read-only", Parameter::ReplicaReadOnly),
     ("requirepass", Parameter::Requirepass),
     ("save", Parameter::Save),
     ("script-time-limit", Parameter::ScriptTimeLimit),
+    ("slave-read-only", Parameter::ReplicaReadOnly),
     ("slowlog-log-slower-than", Parameter::SlowlogLogSlowerThan),
     ("slowlog-max-len", Parameter::SlowlogMaxLen),
     ("timeout", Parameter::Timeout),
@@ -181,6 +186,8 @@ impl Parameter {
                 .map_or(unneeded::PARAMETERS[index].1, String::as_str)
                 .into(),
             Self::Aclfile => config.acl_file.clone(),
+            Self::AvailabilityZone => config.zone.clone(),
+            Self::ReplicaReadOnly => "yes".into(),
             Self::Bind => config.bind.clone(),
             // Ordinary clients have a hard limit only.
             Self::ClientOutputBufferLimit => {

@@ -13,7 +13,7 @@ mod node;
 mod operate;
 mod persistence;
 mod pubsub;
-mod sentinel;
+pub(crate) mod sentinel;
 mod slow_log;
 mod tracking;
 pub(crate) mod tuning;
@@ -29,9 +29,10 @@ pub(crate) use self::acl::{authenticate_by_certificate, permit};
 pub(crate) use self::node::NodeHandle;
 use crate::client::map_ports::FirstRelease;
 use crate::client::state::ClientState;
-use crate::cluster::map::endpoint::Endpoint;
+use crate::process::Process;
 use crate::report::info;
 use crate::report::info::{FULMAR_VERSION, Report, render_info};
+use crate::report::replication::ShownRole;
 use crate::wire::form::reply_text_pair;
 
 /// Whether a command is queued in an open transaction instead of being executed at once.
@@ -113,13 +114,14 @@ fn answer(
             if let Some((user, password)) = auth {
                 acl::authenticate(("HELLO", Some(user), password), client, node.process(), now)?;
             }
-            if !client.is_authenticated() {
+            if !client.is_authenticated() && !client.is_at_open_sentinel {
                 return Err(CommandError::HelloNeedsAuth);
             }
             client.apply_hello(version, name);
             let is_sentinel = sentinel::is_sentinel_for(client, node.process());
             reply_hello(
                 client,
+                node.process(),
                 info::mode(
                     is_sentinel,
                     node.cluster().is_some() && !client.sees_one_server(node.process().is_whole()),
@@ -193,7 +195,7 @@ fn answer(
         }
         ConnectionCommand::Info { sections } => {
             let report = Report {
-                is_at_replica: client.endpoint == Endpoint::Replica,
+                role: ShownRole::of(client, node.process()),
                 is_cluster_client: client.is_cluster_client,
                 facts: node.facts(),
                 sentinel: sentinel::is_sentinel_for(client, node.process())
@@ -203,12 +205,24 @@ fn answer(
                 cluster: node.cluster(),
                 now,
             };
+            let sections = if client.is_authenticated() {
+                sections
+            } else {
+                sentinel::OPEN_SECTIONS
+            };
             reply.verbatim(&render_info(sections, &report));
         }
         ConnectionCommand::Role if sentinel::is_sentinel_for(client, node.process()) => {
             sentinel::reply_role(&node.config(), reply);
         }
-        ConnectionCommand::Role => reply_role(client, node, reply),
+        ConnectionCommand::Role => {
+            let stats = node.stats().shards.replication;
+            ShownRole::of(client, node.process()).reply(node.cluster().as_deref(), &stats, reply);
+        }
+        ConnectionCommand::ReplicaOptions(backup) => {
+            client.backup = client.backup.max(backup);
+            reply.ok();
+        }
         ConnectionCommand::Modules => reply.array(0),
         // As in Redis, the end of the connection is the reply.
         ConnectionCommand::Shutdown {
@@ -276,8 +290,9 @@ fn answer(
     Ok(())
 }
 
-fn reply_hello(client: &ClientState, mode: &str, reply: &mut dyn ReplySink) {
-    reply.map(7);
+fn reply_hello(client: &ClientState, process: &Process, mode: &str, reply: &mut dyn ReplySink) {
+    let zone = process.config.zone();
+    reply.map(7 + usize::from(!zone.is_empty()));
     reply_text_pair("server", "redis", reply);
     reply_text_pair("version", REDIS_VERSION, reply);
     reply.bulk(b"proto");
@@ -288,40 +303,12 @@ fn reply_hello(client: &ClientState, mode: &str, reply: &mut dyn ReplySink) {
     reply.bulk(b"id");
     reply.integer(client.id.cast_signed());
     reply_text_pair("mode", mode, reply);
-    reply_text_pair("role", client.endpoint.role(), reply);
+    reply_text_pair("role", ShownRole::of(client, process).name(), reply);
     reply.bulk(b"modules");
     reply.array(0);
-}
-
-/// Replication is by range, so there is no offset. A spread cluster has no one primary or list of replicas either.
-fn reply_role(client: &ClientState, node: &NodeHandle<'_, '_>, reply: &mut dyn ReplySink) {
-    let all = if node.process().is_whole() {
-        sentinel::instances(client, node)
-    } else {
-        Vec::new()
-    };
-    if client.endpoint != Endpoint::Replica {
-        let replicas = all.iter().filter(|one| one.is_replica);
-        reply.array(3);
-        reply.bulk(b"master");
-        reply.integer(0);
-        reply.array(replicas.clone().count());
-        for one in replicas {
-            reply.array(3);
-            reply_text_pair(&one.host, &one.replica_port.to_string(), reply);
-            reply.bulk(b"0");
-        }
-        return;
+    if !zone.is_empty() {
+        reply_text_pair("availability_zone", zone, reply);
     }
-    reply.array(5);
-    reply_text_pair(
-        "slave",
-        all.first().map_or("", |master| &master.host),
-        reply,
-    );
-    reply.integer(all.first().map_or(0, |master| master.port.into()));
-    reply.bulk(b"connected");
-    reply.integer(0);
 }
 
 /// Seconds and microseconds; the latter are multiples of a thousand, since the clock counts milliseconds.

@@ -86,6 +86,7 @@ pub(crate) struct Entry {
     blocking: AtomicU8,
     /// It is no cluster client.
     is_plain: AtomicBool,
+    is_sentinel_guest: AtomicBool,
     /// The number of its [`Endpoint`].
     endpoint: AtomicU32,
     /// The client's id.
@@ -275,6 +276,7 @@ impl Entry {
             is_killed: AtomicBool::new(false),
             blocking: AtomicU8::new(0),
             is_plain: AtomicBool::new(true),
+            is_sentinel_guest: AtomicBool::new(false),
             endpoint: AtomicU32::new(Endpoint::Primary.number()),
             id: state.id,
             state: Mutex::new(state),
@@ -369,6 +371,8 @@ impl Entry {
 
     /// Updates the copy of the client's settings.
     pub(crate) fn publish_client(&self, state: &ClientState) {
+        self.is_sentinel_guest
+            .store(state.is_at_open_sentinel, Ordering::Relaxed);
         let is_at_replica = state.endpoint == Endpoint::Replica;
         self.endpoint
             .store(state.endpoint.number(), Ordering::Relaxed);
@@ -389,6 +393,11 @@ impl Entry {
 
     pub(crate) fn is_at_port(&self, port: Option<u16>) -> bool {
         lock(&self.state).address.is_at_port(port)
+    }
+
+    /// Whether it may have subscribed without a password.
+    pub(crate) fn is_sentinel_guest(&self) -> bool {
+        self.is_sentinel_guest.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_at(&self, endpoint: Endpoint) -> bool {

@@ -7,6 +7,8 @@ use crate::link::links::LinkName;
 pub enum Port {
     /// RESP for any client.
     Resp,
+    /// The same with or without TLS, for clients of Sentinel.
+    Sentinel,
     /// RESP for clients that know the cluster's map.
     ClusterClient,
     /// The same for the keys of one core, which alone listens there.
@@ -25,6 +27,7 @@ impl From<Port> for Service {
     fn from(port: Port) -> Self {
         match port {
             Port::Resp => Self::Resp,
+            Port::Sentinel => Self::Sentinel,
             Port::ClusterClient => Self::ClusterClient,
             Port::Core => Self::Core,
             Port::Replica => Self::Replica,
@@ -40,6 +43,8 @@ impl From<Port> for Service {
 pub(crate) enum Service {
     /// RESP for any client.
     Resp,
+    /// The same with or without TLS, for clients of Sentinel.
+    Sentinel,
     /// RESP for clients that know the cluster's map.
     ClusterClient,
     /// The same for the keys of the core that has accepted it.
@@ -67,7 +72,7 @@ impl Service {
     pub(crate) fn understands_tls(self) -> bool {
         matches!(
             self,
-            Self::ClusterClient | Self::Core | Self::Replica | Self::InboundNode
+            Self::Sentinel | Self::ClusterClient | Self::Core | Self::Replica | Self::InboundNode
         )
     }
 
@@ -75,6 +80,7 @@ impl Service {
     pub(crate) fn is_for_clients(self) -> bool {
         match self {
             Self::Resp
+            | Self::Sentinel
             | Self::ClusterClient
             | Self::Core
             | Self::Operator

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use fulmar_cluster::replication::WriteId;
 use fulmar_commands::acl::{Denied, User};
+use fulmar_commands::server::Backup;
 use fulmar_commands::server::{ClientFilter, ClientKind, Replying};
 use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_engine::{Database, Time};
@@ -88,6 +89,10 @@ pub(crate) struct ClientState {
     /// Its user.
     pub user: Arc<User>,
     pub login: Login,
+    /// It may ask what clients ask a Sentinel, even if it has not logged in.
+    pub is_at_open_sentinel: bool,
+    /// What it has announced by REPLCONF that its SYNC is for.
+    pub backup: Option<Backup>,
     /// CLIENT REPLY.
     pub replying: Replying,
     /// It speaks TLS.
@@ -136,6 +141,8 @@ impl ClientState {
             last_command: None,
             login: Login::of_new_client(&user),
             user,
+            is_at_open_sentinel: false,
+            backup: None,
             replying: Replying::On,
             is_encrypted: false,
             is_no_evict: false,

@@ -28,6 +28,8 @@ pub(crate) enum AdminRequest {
     Rebalance(Moves),
     /// Become the primary of all ranges of which this node has replicas.
     FailOver,
+    /// Ask another node to do so.
+    FailOverTo(fulmar_cluster::NodeId),
     /// Propose another layout.
     Layout(Layout),
 }

@@ -115,6 +115,10 @@ pub struct Config {
     pub sentinel_port: Option<u16>,
     /// The names by which they ask for the master.
     pub sentinel_names: Vec<String>,
+    /// That port answers the questions of such clients without a password.
+    pub is_sentinel_open: bool,
+    /// INFO has only Redis's fields for a replica, and a node that forwards all writes calls itself a replica.
+    pub has_redis_roles: bool,
     /// The Unix socket for RESP.
     pub unix_socket: Option<UnixSocket>,
     /// HTTP port; `None` turns HTTP off, 0 lets the kernel choose.
@@ -185,6 +189,13 @@ pub struct Config {
 }
 
 impl Config {
+    /// Empty if it has none.
+    pub(crate) fn zone(&self) -> &str {
+        self.cluster
+            .as_ref()
+            .map_or("", |cluster| cluster.zone.as_str())
+    }
+
     /// The number of event loops: one for each shard and, in a cluster, the control thread after them.
     pub fn threads_count(&self) -> usize {
         usize::from(self.shards) + usize::from(self.cluster.is_some())

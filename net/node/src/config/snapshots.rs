@@ -47,6 +47,11 @@ impl SnapshotConfig {
         self.directory.join("cache.snapshot.used")
     }
 
+    /// Has the id of a snapshot, and the last time at which nothing had changed since.
+    pub(crate) fn current_file(&self) -> PathBuf {
+        self.directory.join("cache.snapshot.current")
+    }
+
     /// It has the id of the last snapshot that had keys which the cluster lacked.
     pub(crate) fn kept_file(&self) -> PathBuf {
         self.directory.join("cache.snapshot.keep")

@@ -219,6 +219,11 @@ impl<'n> Control<'n> {
             Ok(datagram) if datagram.kind == DatagramKind::Sentinel => {
                 self.handle_sentinel(datagram.payload);
             }
+            Ok(datagram)
+                if datagram.kind == DatagramKind::Failover && datagram.cluster == cluster =>
+            {
+                self.handle_failover(datagram.payload, now);
+            }
             Ok(datagram) if datagram.kind == DatagramKind::StepDown => {
                 self.handle_step_down(datagram.payload, now);
             }
@@ -321,6 +326,7 @@ impl<'n> Control<'n> {
         self.count_unmerged(now);
         self.note_members_down();
         self.greet_sentinels(now);
+        self.repeat_failover(now);
         if self.shared.is_starting.load(Ordering::Relaxed) && !self.has_work() {
             self.shared.is_starting.store(false, Ordering::Release);
         }
@@ -399,6 +405,7 @@ impl<'n> Control<'n> {
                 AdminRequest::Rebalance(moves) => self.coordinator.handle_rebalance(now, moves),
                 AdminRequest::Branch => self.coordinator.allow_branch(now),
                 AdminRequest::Layout(layout) => self.coordinator.handle_layout(now, layout),
+                AdminRequest::FailOverTo(node) => self.begin_failover(node, now),
                 AdminRequest::FailOver => {
                     self.coordinator.handle_fail_over(now);
                 }

@@ -1,12 +1,13 @@
 //! Does the work of a Sentinel: watches the master, greets the other Sentinels, and tells clients of changes.
 
 use bytes::{Buf, BufMut, TryGetError};
+use fulmar_cluster::coordinator::timing::OPERATOR_REQUEST_MS;
 use fulmar_cluster::datagram::DatagramKind;
-use fulmar_cluster::{Incarnation, NodeId, Time};
+use fulmar_cluster::{Incarnation, NodeId, Term, Time};
 use fulmar_protocol::command::Publication;
 
 use super::Control;
-use crate::cluster::map::sentinel::{Instance, quorum_of};
+use crate::cluster::map::sentinel::{Instance, Sentinels, quorum_of};
 use crate::cluster::map::view::ClusterView;
 use crate::dispatch::Dispatcher;
 use crate::locks::lock;
@@ -21,6 +22,8 @@ pub(super) struct SentinelWatch {
     /// The nodes as clients were last told of them, without and with TLS.
     announced: [Vec<Instance>; 2],
     greets_at: Time,
+    /// After SENTINEL FAILOVER: the replica that is to take over, the term that this ends, and until when it is asked.
+    failover: Option<(NodeId, Term, Time)>,
 }
 
 impl Control<'_> {
@@ -61,6 +64,38 @@ impl Control<'_> {
         }
     }
 
+    /// Has another node take over from the sole primary.
+    pub(super) fn begin_failover(&mut self, to: NodeId, now: Time) {
+        self.sentinel.failover = self
+            .sole_term()
+            .map(|term| (to, term, now.plus_ms(OPERATOR_REQUEST_MS)));
+        self.repeat_failover(now);
+    }
+
+    pub(super) fn repeat_failover(&mut self, now: Time) {
+        match self.sentinel.failover {
+            Some((to, term, until)) if now < until && self.sole_term() == Some(term) => {
+                self.send_datagram(to, DatagramKind::Failover, &term.0.to_le_bytes());
+            }
+            _ => self.sentinel.failover = None,
+        }
+    }
+
+    /// A request names the term that it ends, so a late one does nothing.
+    pub(super) fn handle_failover(&mut self, request: &[u8], now: Time) {
+        if self
+            .sole_term()
+            .is_some_and(|term| term.0.to_le_bytes() == request)
+        {
+            self.has_input |= self.coordinator.handle_fail_over(now);
+        }
+    }
+
+    fn sole_term(&self) -> Option<Term> {
+        let topology = self.newest.as_ref().filter(|one| one.is_whole())?;
+        Some(topology.ranges().next()?.1.term)
+    }
+
     pub(super) fn greet_sentinels(&mut self, now: Time) {
         let (shared, config) = (self.shared, &self.process.config);
         let Some(port) = config
@@ -86,9 +121,14 @@ impl Control<'_> {
         if !topology.is_life_of(node, incarnation) {
             return;
         }
-        let ports = &mut lock(&self.shared.sentinels).ports;
+        let Sentinels { ports, absent, .. } = &mut *lock(&self.shared.sentinels);
         if ports.insert((node, incarnation), port).is_none() {
-            ports.retain(|&(node, incarnation), _| topology.is_life_of(node, incarnation));
+            ports.retain(|&(node, incarnation), _| {
+                topology.is_life_of(node, incarnation)
+                    || absent
+                        .iter()
+                        .any(|one| one.member == Some((node, incarnation)))
+            });
             // It may have dropped this node's greeting, before it knew the members.
             self.sentinel.greets_at = Time(0);
             self.has_input = true;
@@ -107,6 +147,9 @@ impl Control<'_> {
                 &mut self.sentinel.announced[usize::from(is_encrypted)],
                 live.clone(),
             );
+            if !is_encrypted {
+                lock(&self.shared.sentinels).note_live(&old, &live);
+            }
             for name in &self.process.config.sentinel_names {
                 for (channel, text) in events(name, &old, &live) {
                     self.publish_event(channel, &text, is_encrypted);
@@ -122,12 +165,10 @@ impl Control<'_> {
             channel: channel.as_bytes(),
             message: text.as_bytes(),
         };
-        process
-            .pubsub
-            .publish_here(&process.pushes, &message, |client| {
-                client.is_encrypted() == is_encrypted
-                    && (channel == SWITCH_MASTER || client.is_at_port(process.config.sentinel_port))
-            });
+        process.pubsub.deliver(&process.pushes, &message, |client| {
+            client.is_encrypted() == is_encrypted
+                && (channel == SWITCH_MASTER || client.is_at_port(process.config.sentinel_port))
+        });
     }
 }
 

@@ -191,8 +191,14 @@ impl<'n> Dispatcher<'n> {
     fn may_use_any(&self, (spec, args): Command<'_>) -> bool {
         match spec.scope {
             Scope::Connection => false,
-            // The key of DELSTEP only stands for a range.
-            Scope::Keys => spec.has_other_keys(args) || spec.id == CommandId::CLUSTER_DELSTEP,
+            // The key of such a step only stands for a range.
+            Scope::Keys => {
+                spec.has_other_keys(args)
+                    || matches!(
+                        spec.id,
+                        CommandId::CLUSTER_DELSTEP | CommandId::CLUSTER_DUMPSTEP
+                    )
+            }
             Scope::AllShards => true,
             Scope::Script => !self.scripts.uses_only_declared_keys(spec, args),
         }
@@ -209,7 +215,9 @@ impl<'n> Dispatcher<'n> {
             for index in shards.iter() {
                 self.settle_intents(index, tokens);
                 let is_locked = match spec.id {
-                    CommandId::CLUSTER_DELSTEP => tokens.shard(index).has_locks_beside(args[2]),
+                    CommandId::CLUSTER_DELSTEP | CommandId::CLUSTER_DUMPSTEP => {
+                        tokens.shard(index).has_locks_beside(args[2])
+                    }
                     // Counting or listing keys sees no values.
                     _ if spec.scope == Scope::AllShards && !spec.is_write() => false,
                     _ => tokens.shard(index).has_locks(),

@@ -54,6 +54,12 @@ impl<'n> Dispatcher<'n> {
             self.hot_key_rps = key_rps;
             shard.detect_hot_keys(key_rps);
         }
+        shard.pause_expiry(
+            self.process
+                .clients
+                .paused(now)
+                .map_or(Time(0), |(until, _)| until),
+        );
         self.process.key_events.listen(shard);
         self.process.tracking.tick(shard);
         // Loading may evict by another policy.

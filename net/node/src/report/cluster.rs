@@ -3,7 +3,6 @@
 use std::fmt::{self, Write};
 
 use fulmar_cluster::{Copies, SLOTS_COUNT, SLOTS_PER_RANGE};
-use fulmar_shard::ReplicationStats;
 
 use super::facts::NodeStats;
 use crate::cluster::map::view::{ClusterView, Holders};
@@ -36,66 +35,6 @@ impl ClusterView {
     fn write_provisional(&self, out: &mut String) -> fmt::Result {
         let is_provisional = u8::from(self.status.is_provisional);
         write!(out, "cluster_provisional:{is_provisional}\r\n")
-    }
-
-    /// Writes the fields of INFO's section on replication. A follower's lag is what would be lost now if it
-    /// took over.
-    pub(crate) fn write_replication(
-        &self,
-        stats: &ReplicationStats,
-        out: &mut String,
-    ) -> fmt::Result {
-        let lag_of = |node| stats.followers.iter().find(|lag| lag.node == node);
-        let is_follower = |node| {
-            let rank = self.topology.rank(node);
-            rank.is_some_and(|rank| {
-                self.own_replicas()
-                    .iter()
-                    .any(|&own| usize::from(own) == rank)
-            }) || lag_of(node).is_some()
-        };
-        let named = self.topology.members().iter().zip(&self.members);
-        let followers: Vec<_> = named.filter(|(member, _)| is_follower(member.id)).collect();
-        write!(
-            out,
-            "role:master\r\nconnected_slaves:{}\r\n",
-            followers.len()
-        )?;
-        for (number, (member, view)) in followers.into_iter().enumerate() {
-            let (host, port) = (view.host(), view.ports().replica);
-            let lag = lag_of(member.id);
-            let is_whole = lag.is_none_or(|lag| lag.is_connected && lag.incomplete == 0);
-            let state = if is_whole { "online" } else { "sync" };
-            write!(out, "slave{number}:ip={host},port={port},state={state}")?;
-            if let Some(lag) = lag {
-                write!(out, ",ranges={},incomplete={}", lag.ranges, lag.incomplete)?;
-                write!(out, ",lag_entries={}", lag.entries)?;
-                write!(out, ",lag_bytes={},lag_ms={}", lag.bytes, lag.ms)?;
-            }
-            out.push_str("\r\n");
-        }
-        let lags = &stats.followers;
-        let entries: u64 = lags.iter().map(|lag| lag.entries).sum();
-        let bytes: u64 = lags.iter().map(|lag| lag.bytes).sum();
-        let ms = lags.iter().map(|lag| lag.ms).max().unwrap_or(0);
-        write!(out, "replication_lag_entries:{entries}\r\n")?;
-        write!(out, "replication_lag_bytes:{bytes}\r\n")?;
-        write!(out, "replication_lag_ms:{ms}\r\n")?;
-        write!(
-            out,
-            "replication_full_syncs:{}\r\n",
-            stats.counts.full_syncs
-        )?;
-        write!(
-            out,
-            "replication_divergent_keys:{}\r\n",
-            stats.counts.divergent_keys
-        )?;
-        write!(
-            out,
-            "replication_refused_batches:{}\r\n",
-            stats.counts.refused_batches
-        )
     }
 
     /// Writes the fields of INFO's section on the cluster that follow `cluster_enabled`.

@@ -23,7 +23,7 @@ pub(crate) fn report(process: &Process, now: Now) -> Report {
         stats: node_stats(process),
         cluster: cluster_view(process),
         sentinel: None,
-        is_at_replica: false,
+        role: super::replication::ShownRole::default(),
         is_cluster_client: false,
         now,
     }
@@ -57,6 +57,7 @@ pub(crate) fn node_config(process: &Process) -> NodeConfig {
     let snapshots = process.config.snapshots.as_ref();
     NodeConfig {
         unneeded: lock(&process.tuning.unneeded).clone(),
+        zone: process.config.zone().to_owned(),
         sentinel_port: process.config.sentinel_port,
         sentinel_names: process.config.sentinel_names.clone(),
         snapshot_directory: path_text(snapshots.map(|one| &*one.directory)),

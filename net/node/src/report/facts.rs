@@ -56,6 +56,8 @@ pub(crate) struct NodeConfig {
     pub tls: TlsView,
     /// Path of the file with the users; empty: none.
     pub acl_file: String,
+    /// Empty if it has none.
+    pub zone: String,
     /// The port that answers SENTINEL MASTERS.
     pub sentinel_port: Option<u16>,
     /// The names of the master for clients of Sentinel.

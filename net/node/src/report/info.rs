@@ -12,7 +12,8 @@ use fulmar_shard::Now;
 
 use super::facts::{NodeConfig, NodeFacts, NodeStats};
 use super::flash::write_flash;
-use crate::cluster::map::sentinel::{Instance, Sentinels};
+use super::replication::ShownRole;
+use crate::cluster::map::sentinel::Instance;
 use crate::cluster::map::view::ClusterView;
 use crate::config::policy_names::maxmemory_policy;
 use crate::snapshots::stats::Persistence;
@@ -27,10 +28,10 @@ pub(crate) struct Report {
     pub config: NodeConfig,
     pub stats: NodeStats,
     pub cluster: Option<Arc<ClusterView>>,
-    /// For a client at the Sentinel port: the live nodes, the master first.
+    /// For a client at the Sentinel port: the nodes, the master first.
     pub sentinel: Option<Vec<Instance>>,
-    /// The client is at the replica port; it knows the slot map.
-    pub is_at_replica: bool,
+    pub role: ShownRole,
+    /// The client knows the slot map.
     pub is_cluster_client: bool,
     pub now: Now,
 }
@@ -131,6 +132,11 @@ fn write_server(report: &Report, out: &mut String) -> fmt::Result {
     field(out, "multiplexing_api", facts.multiplexing_api)?;
     field(out, "process_id", facts.process_id)?;
     field(out, "run_id", &facts.run_id)?;
+    field(
+        out,
+        "availability_zone",
+        report.config.zone.replace(char::is_control, " "),
+    )?;
     field(out, "tcp_port", report.config.port)?;
     if let Some(port) = facts.http_port {
         field(out, "http_port", port)?;
@@ -254,27 +260,11 @@ fn write_stats(report: &Report, out: &mut String) -> fmt::Result {
 }
 
 fn write_replication(report: &Report, out: &mut String) -> fmt::Result {
-    if let Some(cluster) = &report.cluster {
-        if report.is_at_replica
-            && cluster.topology().is_whole()
-            && let Some(master) = Instance::all_in(cluster, &Sentinels::default(), false).first()
-        {
-            field(out, "role", "slave")?;
-            field(out, "master_host", &master.host)?;
-            field(out, "master_port", master.port)?;
-            field(
-                out,
-                "master_link_status",
-                if master.is_down { "down" } else { "up" },
-            )?;
-            field(out, "master_sync_in_progress", 0)?;
-            field(out, "slave_read_only", 1)?;
-            return field(out, "connected_slaves", 0);
-        }
-        return cluster.write_replication(&report.stats.shards.replication, out);
-    }
-    field(out, "role", "master")?;
-    field(out, "connected_slaves", 0)
+    report.role.write_info(
+        report.cluster.as_deref(),
+        &report.stats.shards.replication,
+        out,
+    )
 }
 
 fn write_sentinel(report: &Report, out: &mut String) -> fmt::Result {

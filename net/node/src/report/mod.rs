@@ -7,5 +7,6 @@ mod flash;
 pub(crate) mod info;
 pub(crate) mod metrics;
 pub(crate) mod overview;
+pub(crate) mod replication;
 pub(crate) mod risks;
 pub(crate) mod shares;

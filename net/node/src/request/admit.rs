@@ -6,7 +6,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 
 use super::{Client, Context, Origin, Request};
-use crate::admin::{is_queued, permit};
+use crate::admin::{is_queued, permit, sentinel};
 use crate::client::state::ClientState;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Event};
@@ -59,6 +59,9 @@ impl Client {
         dispatcher: &Dispatcher<'_>,
     ) -> Result<(), CommandError> {
         if !self.state.is_authenticated() {
+            if sentinel::is_open_to(&self.state, spec, args) {
+                return self.check_mode(spec);
+            }
             let goes = spec.flags.contains(Flags::NO_AUTH);
             return goes.then_some(()).ok_or(CommandError::AuthRequired);
         }

@@ -15,6 +15,7 @@ use super::submit::RunningJob;
 use super::writes::Writes;
 use super::{Context, Stage};
 use crate::admin::authenticate_by_certificate;
+use crate::admin::sentinel::is_sentinel_for;
 use crate::client::registry::{Entry, Registration};
 use crate::client::service::Service;
 use crate::client::state::{ClientState, Login};
@@ -141,6 +142,8 @@ impl Client {
             _ => Endpoint::Primary,
         };
         state.is_cluster_client = matches!(service, Service::ClusterClient | Service::Core);
+        state.is_at_open_sentinel =
+            process.config.is_sentinel_open && is_sentinel_for(&state, process);
         registration.publish_client(&state);
         let origin = match service {
             Service::Operator => Origin::Operator,
@@ -290,7 +293,9 @@ impl Client {
                 && !user.is_open()
                 && access.was_closed_before(connected_ms)
             {
-                if self.state.is_subscriber() || self.state.is_monitor {
+                if self.state.is_subscriber() && !self.state.is_at_open_sentinel
+                    || self.state.is_monitor
+                {
                     return false;
                 }
                 self.state.login = Login::Required;

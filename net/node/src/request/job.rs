@@ -1,10 +1,16 @@
 //! The rest of a request that takes more than one step.
 
-use super::{Client, Context};
+use fulmar_commands::table::CommandId;
+use fulmar_protocol::resp::RespVersion;
+
+use super::{Client, Context, Request};
+use crate::cluster::view::Owner;
 use crate::dispatch::Dispatcher;
+use crate::dispatch::fanout::Subcommand;
 use crate::dispatch::halt::Attempt;
-use crate::forward::forwards::Reply;
+use crate::forward::forwards::{Reply, Target};
 use crate::wire::form::ReplyForm;
+use crate::wire::pending::Pending;
 
 /// Unfinished work that has a reply to make. A client has at most one job, and its later commands wait for it.
 pub(crate) trait Job: Send {
@@ -51,4 +57,44 @@ pub(crate) enum Stage {
     Gathering {
         has_parts_in_flight: bool,
     },
+}
+
+impl Client {
+    /// Has a node execute a command for this client's job. Returns the number of that part, and its reply unless that comes later.
+    pub(super) fn execute_at(
+        &mut self,
+        owner: Owner,
+        (id, args): (CommandId, &[&[u8]]),
+        context: &mut Context<'_, '_>,
+    ) -> Attempt<(usize, Option<Reply>)> {
+        let (part, form) = (
+            context.dispatcher.next_part(),
+            ReplyForm::Part(RespVersion::Resp2),
+        );
+        if let Owner::Node(node) = owner {
+            context.require_room(1)?;
+            let command = Subcommand {
+                node,
+                id: Some(id),
+                args: Pending::of(args),
+                may_repeat: false,
+                version: form.version(),
+            };
+            context
+                .dispatcher
+                .send_part(context.id, part, command, |forward| {
+                    (forward.database, forward.is_untouched) =
+                        (self.state.database, self.state.is_no_touch);
+                });
+            return Ok((part, None));
+        }
+        let chains = &mut Vec::new();
+        let reply = context.aside(Target::Part(part), |context| {
+            self.execute_confirmed(&mut Request::of(id.spec(), args, chains, form), context)
+        })?;
+        Ok((
+            part,
+            (!reply.is_empty()).then_some(Reply::Bytes(reply.bytes)),
+        ))
+    }
 }

@@ -84,9 +84,7 @@ impl CoreScripts<'_> {
                 self.delete(&String::from_utf8_lossy(name), author)?;
                 reply.ok();
             }
-            FunctionCommand::Dump => reply.bulk(&dump_libraries(
-                self.libraries().iter().map(|one| &*one.text),
-            )),
+            FunctionCommand::Dump => reply.bulk(&self.dump()),
             FunctionCommand::List { pattern, with_code } => {
                 let all = self.libraries();
                 let is_meant = |one: &&Arc<Library>| {
@@ -201,6 +199,11 @@ impl CoreScripts<'_> {
     /// The records of all libraries, for other nodes.
     pub(crate) fn library_records(&self) -> Vec<u8> {
         self.libraries().encode()
+    }
+
+    /// The payload of FUNCTION DUMP.
+    pub(crate) fn dump(&self) -> Vec<u8> {
+        dump_libraries(self.libraries().iter().map(|one| &*one.text))
     }
 
     /// It is the same on nodes with the same records; `None` if there are none.

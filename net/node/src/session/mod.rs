@@ -50,6 +50,7 @@ impl Session {
     pub(crate) fn new(service: Service, socket: &dyn Socket, dispatcher: &Dispatcher<'_>) -> Self {
         match service {
             Service::Resp
+            | Service::Sentinel
             | Service::ClusterClient
             | Service::Core
             | Service::Operator
@@ -251,7 +252,9 @@ impl Session {
         match self {
             Self::Http(session) => session.is_unproven_for(ms, now),
             _ => (self.listed()).is_some_and(|Client { state, .. }| {
-                !state.is_authenticated() && now.0 > state.created.0 + ms
+                !state.is_authenticated()
+                    && !state.is_at_open_sentinel
+                    && now.0 > state.created.0 + ms
             }),
         }
     }

@@ -8,6 +8,7 @@ use fulmar_engine::Eviction;
 use fulmar_shard::snapshot::{Contents, Damage, Occasion, Summary, read_id};
 use fulmar_shard::{Bug, Shard};
 
+use super::unchanged::current_until;
 use crate::config::Config;
 use crate::config::snapshots::SnapshotConfig;
 use crate::host::Host;
@@ -26,6 +27,8 @@ pub(crate) struct Found {
     is_likely_whole: bool,
     /// Its values on flash are gone.
     pub(super) lacks_flash: bool,
+    /// The last time at which it is known to have had the node's state.
+    pub(super) current_unix_ms: u64,
     /// An earlier process has found that it must not be replaced.
     pub(super) is_kept: bool,
     /// The other members of its cluster are likely to load snapshots, whatever has become of this one.
@@ -51,6 +54,7 @@ impl Found {
             is_likely_whole: false,
             lacks_flash: false,
             is_kept: false,
+            current_unix_ms: 0,
             is_expected: (config.snapshots.as_ref())
                 .is_some_and(|one| one.every.is_some() && !one.age_max.is_zero()),
             primaries: RangeSet::EMPTY,
@@ -68,7 +72,13 @@ impl Found {
             .map_err(|damage| damage.to_string())
             .and_then(|mut contents| {
                 check_fit(&contents.summary, config, own)?;
-                let skips = check_age(&mut contents, (snapshots, policies), host);
+                found.current_unix_ms = current_until(snapshots, contents.id(), host)
+                    .unwrap_or(contents.summary.unix_ms);
+                let skips = check_age(
+                    (&mut contents, found.current_unix_ms),
+                    (snapshots, policies),
+                    host,
+                );
                 found.is_expected = skips.is_ok();
                 found.skips_evictable = skips?;
                 Ok(contents)
@@ -159,7 +169,7 @@ fn check_fit(summary: &Summary, config: &Config, own: Option<NodeId>) -> Result<
 
 /// A snapshot that writes may have followed brings back what they deleted. Returns whether its evictable keys are too old.
 fn check_age(
-    contents: &mut Contents,
+    (contents, current_unix_ms): (&mut Contents, u64),
     (config, policies): (&SnapshotConfig, &[Eviction]),
     host: &dyn Host,
 ) -> Result<bool, String> {
@@ -169,7 +179,7 @@ fn check_age(
     let is_last_state = summary.occasion != Occasion::Running
         && used.as_ref().ok() != Some(&mark)
         && (host.replace(&config.used_file(), &used.unwrap_or_default())).is_ok();
-    let age_ms = (host.unix_time().as_millis()).saturating_sub(summary.unix_ms.into());
+    let age_ms = (host.unix_time().as_millis()).saturating_sub(current_unix_ms.into());
     let age_max = config.age_max_for(summary.saving_ms());
     let (seconds, seconds_max) = (age_ms / 1_000, age_max.as_secs());
     let is_old = age_ms >= age_max.as_millis();

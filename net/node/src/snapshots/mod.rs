@@ -11,6 +11,7 @@ pub(crate) mod found;
 mod keeping;
 pub(crate) mod load;
 pub(crate) mod stats;
+mod unchanged;
 pub(crate) mod watchdog;
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,6 +31,7 @@ pub(crate) use self::found::Found;
 use self::load::Load;
 use self::stats::Persistence;
 use crate::config::snapshots::SnapshotConfig;
+use crate::dispatch::Dispatcher;
 use crate::host::Host;
 use crate::locks::lock;
 
@@ -49,6 +51,8 @@ pub(crate) struct Snapshots {
     pub(super) skips_evictable: bool,
     /// See [`Found::lacks_flash`].
     pub(super) lacks_flash: bool,
+    /// See [`Found::current_unix_ms`].
+    pub(super) current_unix_ms: u64,
     /// See [`Found::is_kept`].
     pub(super) is_kept: bool,
     /// Some core may have work.
@@ -90,6 +94,7 @@ pub(crate) struct State {
     every: Option<Duration>,
     /// When the node last changed its ranges, if its file lacks some of them.
     moved_at: Option<Time>,
+    unchanged: Option<unchanged::Unchanged>,
     pub(super) last: Last,
     /// All other members stop as well.
     pub(super) is_cluster_stop: bool,
@@ -149,6 +154,7 @@ impl Snapshots {
             skips_evictable: found.skips_evictable,
             lacks_flash: found.lacks_flash,
             is_kept: found.is_kept,
+            current_unix_ms: found.current_unix_ms,
             serves_early: found.serves_early,
             early: OnceLock::new(),
             wanted_shards: OnceLock::new(),
@@ -169,6 +175,7 @@ impl Snapshots {
                 stalled: None,
                 is_wanted: false,
                 moved_at: None,
+                unchanged: None,
                 every: config.as_ref().and_then(|config| config.every),
                 last: match config {
                     Some(_) => Last::Planned,
@@ -186,7 +193,7 @@ impl Snapshots {
             }),
             config,
         };
-        snapshots.tick(budget, now);
+        snapshots.set_memory_aside(budget);
         snapshots
     }
 
@@ -220,8 +227,7 @@ impl Snapshots {
         self.config.as_ref().ok_or(NO_DIRECTORY)
     }
 
-    /// To be called at each tick of the first core.
-    pub(crate) fn tick(&self, budget: &Budget, now: Now) {
+    fn set_memory_aside(&self, budget: &Budget) {
         if self.config.is_none() {
             return;
         }
@@ -235,6 +241,15 @@ impl Snapshots {
         state
             .set_aside
             .set(budget.limit() / SWEEP_MEMORY_DIVISOR + backlog_bytes);
+    }
+
+    /// To be called at each tick of the first core.
+    pub(crate) fn tick(&self, dispatcher: &Dispatcher<'_>) {
+        let Some(config) = &self.config else {
+            return;
+        };
+        self.set_memory_aside(&dispatcher.process().budget);
+        let (now, mut state) = (dispatcher.now(), lock(&self.state));
         attempt::release_stalled(&mut state);
         let idle_ms = u128::from(now.time.0.saturating_sub(state.ended_at.0));
         let is_idle = state.attempt.is_none() && !state.is_file_current();
@@ -242,12 +257,21 @@ impl Snapshots {
             .moved_at
             .take_if(|at| is_idle && now.time.0 >= at.0 + MOVES_PAUSE_MS)
             .is_some();
-        if is_idle
+        if state.has_renewal_failed() || has_moved && state.every.is_some() {
+            self.want(&mut state);
+        } else if is_idle
+            && !state.is_wanted
             && state
                 .every
-                .is_some_and(|every| has_moved || idle_ms >= every.as_millis())
+                .is_some_and(|every| idle_ms >= every.as_millis())
         {
-            self.want(&mut state);
+            // The statistics take this lock too.
+            drop(state);
+            let version = unchanged::version(dispatcher);
+            let state = &mut *lock(&self.state);
+            if !state.renews_file(version, config, dispatcher) {
+                self.want(state);
+            }
         }
     }
 

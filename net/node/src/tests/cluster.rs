@@ -425,7 +425,7 @@ fn info_tells_what_a_failover_would_lose() {
     stats.cluster.forwards_sent = 11;
     stats.cluster.lost_ranges = 12;
     let report = Report {
-        is_at_replica: false,
+        role: crate::report::replication::ShownRole::default(),
         is_cluster_client: false,
         sentinel: None,
         facts: node_facts(process, now),

@@ -174,6 +174,8 @@ fn config(shards: u16, is_member: bool) -> Config {
         bind: IpAddr::V4(Ipv4Addr::LOCALHOST).into(),
         port: 0,
         sentinel_port: None,
+        is_sentinel_open: false,
+        has_redis_roles: false,
         sentinel_names: Vec::new(),
         unix_socket: None,
         http_port: None,

@@ -88,7 +88,9 @@ impl Listeners {
         }
         let is_new = |&port: &u16| port != config.port && Some(port) != tls_port;
         if let Some(port) = config.sentinel_port.filter(is_new) {
-            self.listen(port, Port::Resp, is_twice(config.port, tls_port))?;
+            // A client has one setting of TLS for the Sentinels and their master.
+            let service = tls_port.map_or(Port::Resp, |_| Port::Sentinel);
+            self.listen(port, service, is_twice(config.port, tls_port))?;
         }
         Ok(Ports {
             resp,

@@ -88,6 +88,8 @@ impl Running {
             file: None,
             log: None,
             sentinel_port: None,
+            is_sentinel_open: false,
+            has_redis_roles: false,
             sentinel_names: Vec::new(),
             snapshots: None,
             parameters: Vec::new(),

@@ -123,6 +123,8 @@ pub(crate) fn config(secret: &[u8], join: Vec<SocketAddr>, directory: &Path) -> 
         file: None,
         log: None,
         sentinel_port: None,
+        is_sentinel_open: false,
+        has_redis_roles: false,
         sentinel_names: Vec::new(),
         snapshots: None,
         parameters: Vec::new(),

@@ -300,6 +300,7 @@ impl Shard {
     pub(crate) fn swap_databases(&mut self, [one, two]: [Database; 2], now: Now) {
         if one != two {
             self.undo_log.give_up();
+            self.changes_count += 1;
             if let Some(replica) = &mut self.replica {
                 replica.log(Change::Swap([one, two]), &mut self.cache, now);
             }

@@ -236,6 +236,30 @@ impl<'s, 'k> Entry<'s, 'k> {
         self.shard.delete(&self.key, Some(KeyEvent::Del), self.now)
     }
 
+    /// Visits about `count` live items of its range from `cursor` on, with their footprints. Returns the next cursor, which is 0 at the end.
+    pub fn scan_range(
+        &self,
+        (cursor, count): (u64, usize),
+        visit: &mut dyn FnMut(&Item<'_>, usize),
+    ) -> u64 {
+        let (cache, now) = (&self.shard.cache, self.now.time);
+        cache.scan_range(self.key.range(), cursor, count, now, &mut |item| {
+            let key = cache.key(item.key()).in_database(self.key.database());
+            visit(&item, cache.footprint(&key, now).unwrap_or(0));
+        })
+    }
+
+    /// The first database behind its own that has keys in its range.
+    pub fn next_database_of_range(&self) -> Option<u8> {
+        let has_keys = |&number: &u8| {
+            self.shard
+                .cache
+                .range_len(fulmar_engine::Database(number).range(self.key.plain_range()))
+                > 0
+        };
+        (self.key.database().0 + 1..self.databases().count).find(has_keys)
+    }
+
     /// Looks at about `count` keys of its range from `cursor` on, and deletes those that are wanted, if `deletes`.
     /// Returns the next cursor, which is 0 at the end, and the number of wanted keys that existed.
     pub fn delete_in_range(

@@ -267,6 +267,7 @@ impl Keyspace<'_> {
         for index in 0..self.shards.count() {
             let shard = self.shards.at(index);
             shard.delayed_flush.ask((!is_now).then_some(time), now);
+            shard.changes_count += u64::from(!is_now);
             if is_now {
                 shard.flush(Some(Database::FIRST), now);
             }

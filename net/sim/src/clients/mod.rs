@@ -297,6 +297,7 @@ pub(crate) fn port_number(port: Port) -> u16 {
         Port::Node => 16_379,
         Port::ClusterClient => 16_380,
         Port::Core => 16_381,
+        Port::Sentinel => 26_379,
     }
 }
 

@@ -11,11 +11,11 @@ use crate::world::REFERENCE;
 
 /// They change the cluster, so only operators send them.
 const OPERATORS: &str = "cluster|adopt cluster|branch cluster|drain cluster|failover cluster|freeze cluster|layout cluster|rebalance \
-    share|del share|set shutdown";
+    sentinel|failover share|del share|set shutdown";
 /// They disturb other clients, or don't have exactly one reply. Only unruly clients send them.
 const UNRULY: &str = "client|kill client|pause client|reply client|unblock cluster|delstep cluster|reserve config|set delmatch exec \
     flushall flushdb function|kill mcflush monitor multi psubscribe punsubscribe quit save script|flush script|kill ssubscribe subscribe \
-    sunsubscribe swapdb unsubscribe acl|deluser acl|setuser writeid receipt";
+    sunsubscribe swapdb sync unsubscribe acl|deluser acl|setuser writeid receipt";
 
 /// Any command of the table on a connection's own keys, to a node and to the reference.
 pub(super) async fn key_commands(client: &mut Client) -> Option<()> {

@@ -301,6 +301,8 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
         file: None,
         log: None,
         sentinel_port: None,
+        is_sentinel_open: false,
+        has_redis_roles: false,
         sentinel_names: Vec::new(),
         snapshots: setup
             .snapshot_ms

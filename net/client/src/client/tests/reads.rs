@@ -27,6 +27,31 @@ async fn replicas_answer_reads_and_the_primary_when_they_do_not() {
 }
 
 #[tokio::test]
+async fn reads_stay_in_the_preferred_zone() {
+    let map = Map::default();
+    let primary = map.node(|_| Action::bulk("primary")).await;
+    let far = map.node(|_| Action::bulk("far")).await;
+    let near = map.node(|_| Action::bulk("near")).await;
+    map.set(
+        1,
+        &[(0, 16_383, &[&primary.address, &far.address, &near.address])],
+    );
+    for (zone, expected) in [(&near.address, "near"), (&primary.address, "primary")] {
+        let client = connect(
+            &primary,
+            options().read_from(ReadFrom::Any).prefer_zone(zone),
+        )
+        .await;
+        for _ in 0..20 {
+            assert_eq!(
+                client.get("k").await.expect("answered").expect("there"),
+                expected
+            );
+        }
+    }
+}
+
+#[tokio::test]
 async fn reads_of_hot_keys_go_to_all_nodes() {
     let map = Map::default();
     let script = |name: &'static str| {

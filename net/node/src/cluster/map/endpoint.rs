@@ -115,6 +115,14 @@ pub struct MemberPorts {
 }
 
 impl MemberPorts {
+    /// The port for clients that don't know the map.
+    pub(crate) fn for_plain_clients(self, is_encrypted: bool) -> u16 {
+        self.tls
+            .filter(|_| is_encrypted)
+            .or(self.replaced_resp)
+            .unwrap_or(self.resp)
+    }
+
     /// The port of an endpoint.
     pub fn of(self, endpoint: Endpoint) -> u16 {
         let primary = self.cluster_clients.unwrap_or(self.resp);

@@ -12,6 +12,8 @@ use super::endpoint::{Endpoint, EndpointId, MemberView};
 use super::view::{ClusterView, Slots};
 use crate::wire::form::reply_text_pair;
 
+const ZONE: &str = "availability-zone";
+
 impl ClusterView {
     /// One of the maps, encoded as the primary endpoint returns it. It can be kept as long as this view is
     /// the newest.
@@ -68,7 +70,9 @@ impl ClusterView {
                     .to_string()
             };
             reply.bulk(names.entry((rank, endpoint)).or_insert_with(id).as_bytes());
-            reply.map(0);
+            let zone = self.zone_of(rank.into());
+            reply.map(zone.is_some().into());
+            zone.inspect(|zone| reply_text_pair(ZONE, zone, reply));
         };
         let runs = self.runs(|one, other| one == other);
         reply.array(runs.len());
@@ -108,18 +112,24 @@ impl ClusterView {
     /// Writes a node of CLUSTER SHARDS.
     fn reply_node(&self, rank: usize, endpoint: Endpoint, reply: &mut dyn ReplySink) {
         let (node, member) = (self.topology.members()[rank].id, &self.members[rank]);
-        reply.map(7);
+        let zone = self.zone_of(rank);
+        reply.map(7 + usize::from(zone.is_some()));
         reply_text_pair("id", &self.endpoint_id(node, endpoint).to_string(), reply);
         reply.bulk(b"port");
         reply.integer(member.ports().of(endpoint).into());
         reply_text_pair("ip", member.host(), reply);
         reply_text_pair("endpoint", member.host(), reply);
         reply_text_pair("role", endpoint.role(), reply);
-        // Offsets are counted by range, so a node has none.
+        // A map is rendered only once.
         reply.bulk(b"replication-offset");
         reply.integer(0);
         let health = if member.is_heard() { "online" } else { "fail" };
         reply_text_pair("health", health, reply);
+        zone.inspect(|zone| reply_text_pair(ZONE, zone, reply));
+    }
+
+    fn zone_of(&self, rank: usize) -> Option<&str> {
+        Some(self.topology.members()[rank].zone.as_str()).filter(|zone| !zone.is_empty())
     }
 
     fn write_nodes(&self, asked: Endpoint, out: &mut String) -> fmt::Result {

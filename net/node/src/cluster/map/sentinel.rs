@@ -19,9 +19,39 @@ pub(crate) struct Sentinels {
     pub(crate) disconnected: Option<NodeId>,
     /// The master by the last decided topology, if only a quorum may name another.
     pub(crate) decided_master: Option<NodeId>,
+    /// The nodes that were alive once and are not now, the oldest first. Clients rely on a Sentinel to go on counting them.
+    pub(crate) absent: Vec<Instance>,
 }
 
 impl Sentinels {
+    /// The live nodes have changed. A new one takes the place of an absent one, so these are never more than the cluster has had.
+    pub(crate) fn note_live(&mut self, before: &[Instance], live: &[Instance]) {
+        for new in live.iter().filter(|one| !one.is_among(before)) {
+            let place = self.absent.iter().position(|one| one.id == new.id);
+            if !self.absent.is_empty() {
+                self.absent.remove(place.unwrap_or(0));
+            }
+        }
+        let gone = before
+            .iter()
+            .filter(|one| !one.is_among(live) && !one.is_own);
+        self.absent.extend(gone.map(|one| Instance {
+            is_replica: false,
+            is_down: true,
+            ..one.clone()
+        }));
+    }
+
+    /// The live nodes, and behind them the absent ones.
+    pub(crate) fn with_absent(&self, mut live: Vec<Instance>) -> Vec<Instance> {
+        let absent = self
+            .absent
+            .iter()
+            .filter(|one| !live.is_empty() && !one.is_among(&live));
+        live.extend(Vec::from_iter(absent.cloned()));
+        live
+    }
+
     /// Clients such as Jedis follow any one Sentinel, so a minority must not announce a master. Two members have no majority.
     pub(crate) fn note_topology(&mut self, topology: &Topology) {
         if topology.branch().is_none() {
@@ -37,7 +67,7 @@ pub(crate) fn quorum_of(live: &[Instance]) -> usize {
     live.len() / 2 + 1
 }
 
-/// A live node as a client reaches it.
+/// A node as a client reaches it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Instance {
     pub(crate) host: String,
@@ -47,9 +77,9 @@ pub(crate) struct Instance {
     pub(crate) member: Option<(NodeId, Incarnation)>,
     pub(crate) id: String,
     pub(crate) is_own: bool,
-    /// Its replica port has all keys. That port has no TLS.
+    /// Its replica port has all keys.
     pub(crate) is_replica: bool,
-    /// Only the master is named while it does not answer.
+    /// It does not answer.
     pub(crate) is_down: bool,
 }
 
@@ -62,11 +92,7 @@ impl Instance {
     ) -> Vec<Self> {
         let topology = view.topology();
         let primary = sentinels.decided_master.or_else(|| topology.sole_primary());
-        let replicas = Vec::from_iter(
-            topology
-                .whole_replicas()
-                .filter(|_| topology.is_whole() && !is_encrypted),
-        );
+        let replicas = Vec::from_iter(topology.whole_replicas().filter(|_| topology.is_whole()));
         let is_down = |member: &Member, one: &MemberView| {
             !one.is_heard() || sentinels.down.contains(&member.id)
         };
@@ -81,8 +107,7 @@ impl Instance {
                 let ports = one.ports();
                 Self {
                     host: one.host().to_owned(),
-                    port: (ports.tls.filter(|_| is_encrypted).or(ports.replaced_resp))
-                        .unwrap_or(ports.resp),
+                    port: ports.for_plain_clients(is_encrypted),
                     replica_port: ports.replica,
                     member: Some((member.id, member.incarnation)),
                     id: format!("{}{}{:08}", view.topology().cluster(), member.id, 0),
@@ -92,6 +117,10 @@ impl Instance {
                 }
             })
             .collect()
+    }
+
+    fn is_among(&self, all: &[Self]) -> bool {
+        all.iter().any(|one| one.id == self.id)
     }
 
     pub(crate) fn describe(

@@ -240,7 +240,7 @@ impl ClusterView {
 
     /// By the member's index: the primary below which its replica endpoint is listed. It is one whose ranges
     /// the member has copies of, chosen so that each primary gets one endpoint before another gets two.
-    pub(super) fn followed(&self) -> Vec<Option<usize>> {
+    pub(crate) fn followed(&self) -> Vec<Option<usize>> {
         let count = self.members.len();
         let mut has_copy = vec![false; count * count];
         for holders in &self.holders {
@@ -267,12 +267,27 @@ impl ClusterView {
         own.map(|copies| copies.term).max().unwrap_or_default()
     }
 
-    /// The indexes of the live members that have replicas of this node's ranges.
-    pub(crate) fn own_replicas(&self) -> Vec<u16> {
+    /// The ranges as whose master this node appears: its own, or all if it only forwards.
+    fn shown_ranges(&self) -> impl Iterator<Item = &Holders> {
         let own = self.topology.rank(self.own);
-        let held = self.holders.iter();
-        let own = held.filter(|holders| Some(usize::from(holders.primary)) == own);
-        let mut ranks: Vec<u16> = own.flat_map(Holders::replicas).collect();
+        let is_own = move |holders: &Holders| Some(usize::from(holders.primary)) == own;
+        let has_none = !self.holders.iter().any(is_own);
+        self.holders
+            .iter()
+            .filter(move |holders| has_none || is_own(holders))
+    }
+
+    /// The number of live replicas that each of those has.
+    pub(crate) fn shown_replicas_count(&self) -> usize {
+        self.shown_ranges()
+            .map(|one| one.replicas().count())
+            .min()
+            .unwrap_or(0)
+    }
+
+    /// The indexes of the live members that have replicas of any of those.
+    pub(crate) fn shown_replicas(&self) -> Vec<u16> {
+        let mut ranks: Vec<u16> = self.shown_ranges().flat_map(Holders::replicas).collect();
         ranks.sort_unstable();
         ranks.dedup();
         ranks

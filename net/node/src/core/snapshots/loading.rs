@@ -333,7 +333,7 @@ impl Reader {
         state.replaceable = (is_whole && !snapshots.is_kept).then(|| self.load.contents.id());
         state.stats.loaded_items = items;
         if damage.is_none() {
-            state.stats.saved_unix_ms = summary.unix_ms;
+            state.stats.saved_unix_ms = snapshots.current_unix_ms;
             state.stats.saved_bytes = self.load.contents.bytes_count();
             // Loading does not count, or a large node would always be too late.
             let age_ms = dispatcher
@@ -341,7 +341,7 @@ impl Reader {
                 .unix_ms
                 .max(0)
                 .unsigned_abs()
-                .saturating_sub(summary.unix_ms)
+                .saturating_sub(snapshots.current_unix_ms)
                 .saturating_sub(ms);
             state.saved_ranges = ranges.clone();
             (state.restored, state.is_unused) = (

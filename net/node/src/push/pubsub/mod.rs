@@ -161,6 +161,18 @@ impl PubSub {
         message: &Publication<'_>,
         is_meant: impl Fn(&Registration) -> bool,
     ) -> usize {
+        self.deliver(pushes, message, |client| {
+            !client.is_sentinel_guest() && is_meant(client)
+        })
+    }
+
+    /// The same for an event of Sentinel, which clients get without a password too.
+    pub(crate) fn deliver(
+        &self,
+        pushes: &Pushes,
+        message: &Publication<'_>,
+        is_meant: impl Fn(&Registration) -> bool,
+    ) -> usize {
         let has_some = |kind| self.count(kind).load(Ordering::Relaxed) > 0;
         let (kind, heads) = match message.is_sharded {
             true => (ChannelKind::Shard, SHARD_MESSAGE),

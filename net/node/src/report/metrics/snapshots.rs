@@ -33,7 +33,7 @@ pub(super) fn register(stats: &Persistence, registry: &mut Registry) {
         ),
         (
             "timestamp_seconds",
-            "Time of the newest snapshot, or else of the start",
+            "Last time at which the snapshot had all data, or else that of the start",
             seconds(stats.saved_unix_ms),
         ),
         (

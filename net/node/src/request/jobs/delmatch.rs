@@ -8,18 +8,16 @@ use fulmar_cluster::{Epoch, FormatLevel, Range, Time};
 use fulmar_commands::table::CommandId;
 use fulmar_commands::{STEP_KEYS, integer, is};
 use fulmar_protocol::CommandError;
-use fulmar_protocol::resp::{RespVersion, Token, next_token};
+use fulmar_protocol::resp::{Token, next_token};
 
 use super::wait::Acknowledged;
 use crate::cluster::route::ClusterRoute;
 use crate::cluster::view::{Owner, View};
-use crate::dispatch::fanout::Subcommand;
 use crate::dispatch::halt::{Attempt, Event, Halt};
-use crate::forward::forwards::{Reply, Target};
+use crate::forward::forwards::Reply;
 use crate::request::writes::Writes;
-use crate::request::{Client, Context, Job, Request};
+use crate::request::{Client, Context, Job};
 use crate::wire::form::ReplyForm;
-use crate::wire::pending::Pending;
 
 /// It gives up after so long without progress.
 const PATIENCE_MS: u64 = 30_000;
@@ -254,35 +252,11 @@ impl Deletion {
             &self.pattern,
         ];
         args.extend(user.deletable());
-        let (part, form) = (
-            context.dispatcher.next_part(),
-            ReplyForm::Part(RespVersion::Resp2),
-        );
-        let (id, target) = (CommandId::CLUSTER_DELSTEP, Target::Part(part));
-        if let Owner::Node(node) = lane.owner {
-            context.require_room(1)?;
-            let command = Subcommand {
-                node,
-                id: Some(id),
-                args: Pending::of(&args),
-                may_repeat: false,
-                version: form.version(),
-            };
-            context
-                .dispatcher
-                .send_part(context.id, part, command, |forward| {
-                    forward.database = client.state.database;
-                });
-            lane.part = Some(part);
-            return Ok(());
-        }
-        let chains = &mut Vec::new();
-        let reply = context.aside(target, |context| {
-            client.execute_confirmed(&mut Request::of(id.spec(), &args, chains, form), context)
-        })?;
+        let (part, reply) =
+            client.execute_at(lane.owner, (CommandId::CLUSTER_DELSTEP, &args), context)?;
         lane.part = Some(part);
-        if !reply.is_empty() {
-            self.handle_reply(part, Reply::Bytes(reply.bytes));
+        if let Some(reply) = reply {
+            self.handle_reply(part, reply);
         }
         Ok(())
     }

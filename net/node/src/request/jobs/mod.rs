@@ -1,6 +1,7 @@
 //! All kinds of [`Job`], one in each file.
 
 pub(crate) mod acks;
+mod backup;
 pub(crate) mod blocking;
 pub(crate) mod delmatch;
 mod gather;
@@ -30,6 +31,7 @@ type Begin = fn(&[&[u8]], &Client, &mut Context<'_, '_>) -> Attempt<Box<dyn Job>
 /// The commands whose row in the table is a `job`.
 const COMMANDS: &[(CommandId, Begin)] = &[
     (CommandId::named("delmatch"), delmatch::begin),
+    (backup::ID, backup::begin),
     (key_dump::ID, key_dump::begin),
     (CommandId::named("overview"), overview::begin),
     (CommandId::named("prefixes"), overview::begin),

@@ -6,6 +6,7 @@
 //! ```
 //! A mark selects a database, gives the next key a deadline, or has a function library or something to pass over.
 
+mod commands;
 mod input;
 mod reader;
 mod values;
@@ -13,8 +14,9 @@ mod writer;
 
 use std::io;
 
+pub use self::commands::{as_commands, needs_commands};
 pub use self::reader::{read, read_libraries, read_payload};
-pub use self::values::is_stream;
+pub use self::values::{is_stream, is_string};
 pub use self::writer::{Dialect, Writer, Written};
 
 const IDLE_TIME: u8 = 248;

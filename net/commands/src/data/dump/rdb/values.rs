@@ -36,6 +36,11 @@ pub fn is_stream(payload: &[u8]) -> bool {
     payload.first().is_some_and(|form| STREAMS.contains(form))
 }
 
+/// The same for a string.
+pub fn is_string(payload: &[u8]) -> bool {
+    payload.first() == Some(&STRING)
+}
+
 fn emit<E>(mut payload: Vec<u8>, rest: &[u8], take: Take<'_, E>) -> Result<(), E> {
     payload.extend_from_slice(rest);
     payload.extend(seal([&payload[..]].into_iter()));

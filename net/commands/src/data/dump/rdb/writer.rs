@@ -17,6 +17,8 @@ use crate::data::dump::payload::{CHECKSUM, open, unseal, write_number, write_tex
 pub enum Dialect {
     /// Redis 7.0 or later and any Valkey. Fields lose their deadlines.
     Common,
+    /// The same servers, unless a field has a deadline: then only Redis 7.4 or later.
+    Oldest,
     /// Redis 7.4 or later.
     Redis,
     /// Valkey 9 or later.
@@ -62,7 +64,7 @@ impl<W: Write> Writer<W> {
             written: HashSet::new(),
         };
         writer.write(match dialect {
-            Dialect::Common => b"REDIS0010",
+            Dialect::Common | Dialect::Oldest => b"REDIS0010",
             Dialect::Redis => b"REDIS0012",
             Dialect::Valkey => b"VALKEY080",
         })?;
@@ -122,11 +124,28 @@ impl<W: Write> Writer<W> {
     ///
     /// # Errors
     /// Of the output.
-    pub fn finish(mut self) -> io::Result<W> {
+    pub fn finish(&mut self) -> io::Result<()> {
         self.write(&[END])?;
         self.out
-            .write_all(&self.checksum.finalize().to_le_bytes())?;
-        Ok(self.out)
+            .write_all(&self.checksum.clone().finalize().to_le_bytes())?;
+        self.out.flush()
+    }
+}
+
+impl Writer<Vec<u8>> {
+    /// What is written. The caller may take it.
+    pub fn output(&mut self) -> &mut Vec<u8> {
+        &mut self.out
+    }
+
+    /// None of the keys so far will be added again.
+    pub fn forget_keys(&mut self) {
+        self.written = HashSet::new();
+    }
+
+    /// Its memory.
+    pub fn heap_bytes(&self) -> usize {
+        self.out.capacity() + self.written.capacity() * size_of::<u128>()
     }
 }
 

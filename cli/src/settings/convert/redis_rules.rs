@@ -3,15 +3,8 @@
 use fulmar_protocol::command::glob;
 use fulmar_server::memory_bytes;
 
+use super::Verdict;
 use crate::size::Size;
-
-pub(super) enum Verdict {
-    /// A key of the configuration file, and its value.
-    Setting(String, String),
-    NotNeeded(&'static str),
-    /// Fulmar would behave otherwise than the file says.
-    Check(String),
-}
 
 /// Redis's defaults where Fulmar has others.
 pub(super) const DEFAULTS: [&str; 6] = [
@@ -31,7 +24,9 @@ const SAME: &str = "aclfile bind busy-reply-threshold databases latency-monitor-
 #[rustfmt::skip]
 const TO_CHECK: &[(&str, &str)] = &[
     ("include", "join the files, and convert the result"),
-    ("appendonly", "there is no log of writes; use replicas, and snapshot_every"),
+    ("appendonly", "there is no log of writes; snapshots are on instead, so a crash loses the writes since the last one unless there are replicas"),
+    ("sentinel-*-script", "no scripts are run; subscribe to +switch-master at the Sentinel port, or alert on the metrics"),
+    ("sentinel-monitor", "each node is a Sentinel: add these lines to each node's converted redis.conf, with cluster = true, layout = \"whole\", minority = \"refuse\" and join"),
     ("replicaof slaveof", "give all nodes cluster = true, layout = \"whole\", minority = \"refuse\" and join; they choose their primary"),
     ("cluster-enabled", "give all nodes cluster = true and join; they place the slots"),
     ("cluster-port", "in a cluster, set cluster_port"),
@@ -84,7 +79,7 @@ const NOT_NEEDED: &[(&str, &str)] = &[
 /// of all `save` lines.
 pub(super) fn judge(name: &str, values: &[&str], period: Option<u32>) -> Option<Verdict> {
     let text = values.join(" ");
-    let set = |key: &str, value: &str| Verdict::Setting(key.replace('-', "_"), value.into());
+    let set = Verdict::set;
     let size = |text: &str| memory_bytes(text.as_bytes()).map_or_else(|| text.into(), exact_size);
     let is_named = |patterns: &str| {
         patterns
@@ -100,12 +95,25 @@ pub(super) fn judge(name: &str, values: &[&str], period: Option<u32>) -> Option<
     let lower = text.to_ascii_lowercase();
     let words: Vec<&str> = lower.split(' ').collect();
     Some(match (name, &words[..]) {
-        ("requirepass" | "aclfile" | "unixsocket", [""]) | ("unixsocketperm", ["0"]) | ("acl-pubsub-default", ["resetchannels"]) => Verdict::NotNeeded("this is the default"),
-        (_, ["no"] | ["0"] | [""] | ["no", "one"]) if advice(TO_CHECK).is_some() && !name.ends_with("cpulist") => Verdict::NotNeeded("it is off"),
-        ("replica-priority" | "slave-priority", ["0"]) | ("cluster-replica-no-failover" | "cluster-slave-no-failover", ["yes"]) => Verdict::Check("any replica may be promoted".into()),
+        ("requirepass" | "aclfile" | "unixsocket", [""])
+        | ("unixsocketperm", ["0"])
+        | ("acl-pubsub-default", ["resetchannels"]) => Verdict::NotNeeded("this is the default"),
+        (_, ["no"] | ["0"] | [""] | ["no", "one"])
+            if advice(TO_CHECK).is_some() && !name.ends_with("cpulist") =>
+        {
+            Verdict::NotNeeded("it is off")
+        }
+        ("replica-priority" | "slave-priority", ["0"])
+        | ("cluster-replica-no-failover" | "cluster-slave-no-failover", ["yes"]) => {
+            Verdict::Check("any replica may be promoted".into())
+        }
         ("min-replicas-to-write" | "min-slaves-to-write", ["0"]) => Verdict::NotNeeded("it is off"),
-        ("min-replicas-to-write" | "min-slaves-to-write", _) => set("shares", "default CONFIRM replicas"),
-        ("maxmemory", ["0"]) => Verdict::Check("there is always a limit; max_memory defaults to half of the machine".into()),
+        ("min-replicas-to-write" | "min-slaves-to-write", _) => {
+            set("shares", "default CONFIRM replicas")
+        }
+        ("maxmemory", ["0"]) => Verdict::Check(
+            "there is always a limit; max_memory defaults to half of the machine".into(),
+        ),
         ("maxmemory", _) => set("max_memory", &size(&text)),
         ("proto-max-bulk-len", _) => set("max_value_size", &size(&text)),
         ("maxmemory-policy", _) => set("eviction", &lower),
@@ -117,15 +125,45 @@ pub(super) fn judge(name: &str, values: &[&str], period: Option<u32>) -> Option<
         ("save" | "dir", _) => match (name, period) {
             (_, None) => Verdict::NotNeeded("snapshots are off"),
             ("save", Some(seconds)) => set("snapshot_every", &seconds.to_string()),
-            _ => set("snapshot_dir", &format!("{}/snapshots", text.trim_end_matches('/'))),
+            _ => set(
+                "snapshot_dir",
+                &format!("{}/snapshots", text.trim_end_matches('/')),
+            ),
         },
-        ("client-output-buffer-limit", ["pubsub", limits @ ..]) => set("pubsub_output_buffer_limit", &limits.join(" ")),
-        ("client-output-buffer-limit", ["normal", hard, ..]) if *hard != "0" => set(name, &size(hard)),
+        ("client-output-buffer-limit", ["pubsub", limits @ ..]) => {
+            set("pubsub_output_buffer_limit", &limits.join(" "))
+        }
+        ("client-output-buffer-limit", ["normal", hard, ..]) if *hard != "0" => {
+            set(name, &size(hard))
+        }
         ("client-output-buffer-limit", _) => Verdict::NotNeeded("buffers count towards max_memory"),
-        ("sentinel-monitor", _) => Verdict::Check("each node is a Sentinel: use none of this file but its port as sentinel_port, and this master's name in sentinel_names".into()),
+        ("replica-read-only" | "slave-read-only", ["no"]) => Verdict::Check(
+            "a replica has no keys of its own; its writes go to the primary, or are refused".into(),
+        ),
         (_, ["yes" | "no"]) if is_named(SAME) && name != "requirepass" => set(name, &lower),
         _ if is_named(SAME) => set(name, &text),
-        _ => return advice(TO_CHECK).map(|text| Verdict::Check(text.into())).or_else(|| advice(NOT_NEEDED).map(Verdict::NotNeeded)),
+        _ => {
+            return advice(TO_CHECK)
+                .map(|text| Verdict::Check(text.into()))
+                .or_else(|| advice(NOT_NEEDED).map(Verdict::NotNeeded));
+        }
+    })
+}
+
+/// The same in a `sentinel.conf`.
+pub(super) fn judge_for_sentinel(name: &str, values: &[&str]) -> Option<Verdict> {
+    Some(match (name, values) {
+        ("port" | "tls-port", ["0"]) => Verdict::NotNeeded("it is off"),
+        ("port" | "tls-port", [port]) => Verdict::set("sentinel_port", port),
+        ("requirepass", [""]) => Verdict::set("open_sentinel", "true"),
+        ("user", ["default", "on", "nopass", ..]) => Verdict::NotNeeded("this is the default"),
+        ("requirepass" | "user" | "aclfile", _) => Verdict::Check(
+            "without open_sentinel, the Sentinel port takes the node's users and passwords".into(),
+        ),
+        _ => match judge(name, values, None)? {
+            verdict if name.starts_with("sentinel-") => verdict,
+            _ => Verdict::NotNeeded("the node's own setting applies"),
+        },
     })
 }
 

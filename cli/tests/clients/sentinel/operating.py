@@ -1,0 +1,81 @@
+"""The Sentinel port with TLS, without a password, before its node has joined, and as an operator uses it."""
+
+from certificates import Certificates
+from checks import check
+from cluster import Cluster
+from cluster_tls import files
+from harness import free_port, require, wait_until
+from redis_py import equal
+from resp import Connection
+from sentinel.failover import ONCE, ask, fields, master_of, three_sentinels
+from tls import trusting
+
+
+@check(timeout=90, **ONCE)
+def any_sentinel_fails_over_and_counts_the_dead(context):
+    with three_sentinels(context, layout="whole") as cluster:
+        for count, node in enumerate(cluster.nodes, 1):
+            old = master_of(cluster)
+            equal(old.call("INCR", "count"), count, "the writes so far")
+            wait_until(lambda node=node: ask(node, "SENTINEL", "REPLICAS", "mymaster"), 20, "it knows a replica")
+            ask(node, "SENTINEL", "FAILOVER", "mymaster")
+            wait_until(lambda old=old: master_of(cluster) is not old, 20, "there is another master")
+            cluster.wait_ready()
+        master_of(cluster).kill()
+        node = cluster.live()[0]
+
+        def flags():
+            return sorted(fields(one)["flags"] for one in ask(node, "SENTINEL", "SENTINELS", "mymaster"))
+
+        wait_until(lambda: master_of(cluster).is_running, 20, "a live master")
+        wait_until(lambda: flags() == [b"s_down,sentinel,disconnected", b"sentinel"], 10, "the dead one is listed")
+        equal(fields(ask(node, "SENTINEL", "MASTER", "mymaster"))["num-other-sentinels"], b"2", "the count")
+
+
+@check(timeout=30, **ONCE)
+def a_joining_node_sends_clients_on(context):
+    with Cluster(context, 3, start=False, sentinel_port=(port := free_port())) as cluster:
+        cluster.nodes[0].start()
+        with Connection(port) as link:
+            equal(link.ok("SENTINEL", "MASTERS"), [], "MASTERS")
+            require("IDONTKNOW" in str(reply := link.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")), reply)
+
+
+@check(timeout=30, **ONCE)
+def an_open_sentinel_answers_only_its_questions(context):
+    port = free_port()
+    with context.serve(sentinel_port=port, open_sentinel=True, requirepass="sesame") as server, Connection(port) as link, Connection(server.port) as main:
+        equal(int(link.ok("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")[1]), server.port, "the master")
+        require(b"used_memory" not in link.ok("INFO", "everything"), "INFO tells too much")
+        for line in ("GET a", "KEYS *", "SYNC", "MONITOR", "PUBLISH a b", "CONFIG GET *", "CLIENT LIST", "CLIENT TRACKING ON BCAST", "SENTINEL FAILOVER mymaster"):
+            require("NOAUTH" in str(reply := link.call(*line.split())), f"{line}: {reply}")
+        require("NOAUTH" in str(main.call("SENTINEL", "MASTERS")), "the RESP port is open")
+        link.ok("PSUBSCRIBE", "*")
+        main.ok("AUTH", "sesame")
+        main.ok("PUBLISH", "news", "secret")
+        equal(link.ok("PING"), [b"pong", b""], "what a listener gets next")
+
+
+@check(timeout=120, **ONCE)
+def tls_clients_are_given_tls_ports(context):
+    """With and without a plaintext port, and TLS between the nodes."""
+    for has_plain, tls_cluster in (True, "no"), (True, "yes"), (False, "no"), (False, "only"):
+        with (Certificates() as made,
+              Cluster(context, 3, start=False, layout="whole", tls_cluster=tls_cluster, tls_auth_clients="no", **files(made)) as cluster):
+            for node in cluster.nodes:
+                node.flags = {"tls_port": node.port + 6 * has_plain, "port": node.port * has_plain, "sentinel_port": node.port + 5}
+                node.start()
+            for is_encrypted in {True, not has_plain}:
+                def call(port, *args, is_encrypted=is_encrypted):
+                    with Connection(int(port)) as link:
+                        if is_encrypted:
+                            link.socket = trusting(made).wrap_socket(link.socket, server_hostname="localhost")
+                        return link.call(*args)
+
+                def ports(kind, call=call):
+                    reply = call(cluster.nodes[0].port + 5, "SENTINEL", *kind)
+                    return [fields(one)["port"] for one in reply] if isinstance(reply, list) else []
+
+                for kind, role in (["REPLICAS", "mymaster"], b"slave"), (["MASTERS"], b"master"), (["SENTINELS", "mymaster"], b"sentinel"):
+                    wait_until(lambda kind=kind, ports=ports: ports(kind), 30, f"it names {kind}")
+                    equal({call(port, "ROLE")[0] for port in ports(kind)}, {role}, f"{has_plain=}, {tls_cluster=}, {is_encrypted=}")

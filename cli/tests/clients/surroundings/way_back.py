@@ -1,0 +1,143 @@
+"""`fulmar export --to` and `redis-cli --rdb`. VALKEY names the server to go back to."""
+
+import os
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+
+from checks import check
+from cluster import Cluster
+from data_types.commands import Commands
+from data_types.more_commands import MoreCommands
+from harness import Server, Skip, free_port, require, wait_until
+from keeping.data import adding, fill, frames, require_same, send_all, state
+from keeping.migration import ONCE, following, is_following, peer, switch, tool
+from redis_py import equal
+from resp import Connection
+
+
+def exporting(context, port, target_port):
+    return Server.spawn([context.server, "export", "--to", f"redis://127.0.0.1:{target_port}", "--follow", "--node", f"127.0.0.1:{port}"])
+
+
+def add_large_keys(link):
+    for kind in ("hash", "set", "zset", "list", "stream"):
+        send_all(link, [*adding(kind, f"large:{kind}", range(3_000), 600), ("EXPIRE", f"large:{kind}", 3_600)])
+    send_all(link, [("ZADD", "large:zset", "-inf", "a", "inf", "b", 1e-300, "c"), ("SET", "large:string", os.urandom(3 << 20))])
+
+
+def write_randomly(link, generators, seconds):
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        commands = [one.next() for one in generators for _ in range(20)]
+        frames(link, [args for args in commands if args[0][0] != "B" and "BLOCK" not in args])
+        frames(link, [("HINCRBY", "large:hash", "count", 1), ("SET", f"new:{time.time()}", "x"), ("DEL", f"key:{time.time_ns() % 997}")])
+        time.sleep(0.01)
+
+
+@check(timeout=200, **ONCE)
+def from_redis_to_three_nodes_and_back_to_valkey(context):
+    """Under random writes. The node that the export began with is killed."""
+    if not os.path.exists(valkey := os.environ.get("VALKEY", "")):
+        raise Skip("VALKEY names no server")
+    generators = [Commands(context.seed), MoreCommands(context.seed)]
+    for layout in ("spread", "whole"):
+        with (peer(context.referee, tempfile.mkdtemp()) as old, peer(valkey, tempfile.mkdtemp()) as new,
+              Cluster(context, 3, layout=layout) as cluster):
+            victim = cluster.owner_of("large:hash")
+            other = next(node for node in cluster.nodes if node is not victim)
+            fill(old.link, 3_000, has_databases=layout == "whole")
+            add_large_keys(old.link)
+            follower = following(context, old.port, victim.port)
+            while not is_following(follower):
+                write_randomly(old.link, generators, 2)
+            switch(follower)
+            require_same(state(old.port, old.has_field_ttls), state(other.port, old.has_field_ttls), f"in {layout}")
+            follower = exporting(context, victim.port, new.port)
+            with other.connect(60) as link:
+                link.ok("HEXPIRE", "large:hash", 3_000, "FIELDS", 1, 1)
+                while not is_following(follower):
+                    write_randomly(link, generators, 2)
+                victim.kill()
+                write_randomly(link, generators, 8)
+                link.call("SWAPDB", 2, 3)
+                write_randomly(link, generators, 1)
+            require("safe to switch" in (report := switch(follower)), report)
+            require_same(state(other.port), state(new.port), f"back from {layout}")
+            equal(new.link.ok("FCALL", "answer", 0), 42, "the library")
+            context.note(f"{old.name}, {layout}, {new.name}: {report.splitlines()[0]}")
+
+
+@check(timeout=60, **ONCE)
+def an_unsafe_switch_is_named(context):
+    port = free_port()
+    with context.serve(memcached_port=port) as server, Connection(server.port) as link, peer(context.referee, tempfile.mkdtemp()) as target:
+        to = ("export", "--to", f"redis://127.0.0.1:{target.port}")
+        require("is the source" in tool(context, server.port, "export", "--to", f"127.0.0.1:{server.port}", "--follow", exit_code=3), "a loop")
+        follower = exporting(context, server.port, target.port)
+        wait_until(lambda: link.ok("INCR", "count") and is_following(follower), 15, "it follows")
+        follower.signal(signal.SIGINT)
+        wait_until(lambda: link.ok("INCR", "count") and not follower.is_alive(), 15, "it ends")
+        require(follower.wait(1) == 1 and "do not switch" in follower.output("stdout"), follower.log_tail())
+        require("flush it" in tool(context, server.port, *to, "--follow", exit_code=3), "old keys would stay")
+        with socket.create_connection(("127.0.0.1", port)) as client:
+            client.sendall(b"set pickled 7 0 1\r\nx\r\n")
+            equal(client.recv(99), b"STORED\r\n", "set")
+        require('1 ("pickled"): only their memcached flags' in (report := tool(context, server.port, *to)), report)
+        send_all(link, [("HSET", "timed", "a", 1), ("HEXPIRE", "timed", 99, "FIELDS", 1, "a")])
+        tool(context, server.port, *to, exit_code=int(not target.has_field_ttls))
+        require_same(state(server.port, False), state(target.port, False), "one copy")
+
+
+@check(timeout=100, **ONCE)
+def a_cluster_that_comes_back_empty_empties_no_target(context):
+    with Cluster(context, 3) as cluster, peer(context.referee, tempfile.mkdtemp()) as target:
+        cluster.nodes[0].call("MSET", *range(200))
+        follower = exporting(context, cluster.nodes[0].port, target.port)
+        wait_until(lambda: is_following(follower), 15, "it follows")
+        for node in cluster.nodes:
+            node.kill()
+        cluster.start()
+        require(follower.wait(70) == 3 and target.link.ok("DBSIZE") == 100, follower.log_tail())
+
+
+def require_backup(context, port, has_databases):
+    folder = tempfile.mkdtemp()
+    with Connection(port, 60) as link:
+        fill(link, 2_000, has_databases=has_databases)
+        add_large_keys(link)
+        require("fulmar export" in str(link.call("PSYNC", "?", -1)), "a replica of Redis is not told of the tool")
+    done = subprocess.run(["redis-cli", "-p", str(port), "--rdb", f"{folder}/dump.rdb"], capture_output=True, timeout=60, check=False)
+    equal(done.returncode, 0, done.stderr)
+    with context.serve() as restored:
+        tool(context, restored.port, "import", f"{folder}/dump.rdb")
+        require_same(state(port), state(restored.port), "in Fulmar")
+    if os.path.exists(newer := os.environ.get("NEWER_REDIS", "")):
+        with peer(newer, folder) as restored:
+            require_same(state(port), state(restored.port), "in Redis")
+            equal(restored.link.ok("FCALL", "answer", 0), 42, "the library")
+
+
+@check(timeout=60, **ONCE)
+def redis_cli_backs_up_a_server(context):
+    with context.serve() as server:
+        require_backup(context, server.port, has_databases=True)
+
+
+@check(timeout=100, **ONCE)
+def redis_cli_backs_up_a_cluster_at_any_node(context):
+    for layout in ("spread", "whole"):
+        with Cluster(context, 3, layout=layout) as cluster:
+            require_backup(context, next(node for node in cluster.nodes if node is not cluster.owner_of("a")).port, layout == "whole")
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",))
+def no_key_is_removed_during_a_pause(context):
+    with context.serve() as server, Connection(server.port) as link:
+        send_all(link, [("SET", "read", 1, "PX", 300), ("SET", "unread", 1, "PX", 300), ("CLIENT", "PAUSE", 20_000, "WRITE")])
+        time.sleep(1.5)
+        equal((link.ok("GET", "read"), link.ok("DBSIZE")), (None, 2), "a read, and the count")
+        link.ok("CLIENT", "UNPAUSE")
+        wait_until(lambda: link.ok("DBSIZE") == 0, 10, "they are removed")

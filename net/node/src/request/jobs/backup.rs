@@ -1,0 +1,284 @@
+//! SYNC, as `redis-cli --rdb` sends it: an RDB file with the keys of all nodes, which is sent while they are read.
+//!
+//! Each key is whole, but they are not of one moment. A range begins again when its primary changes, without repeating a key.
+
+use fulmar_cluster::{Epoch, FormatLevel, Range, Time};
+use fulmar_commands::rdb::{Dialect, Entry, Writer};
+use fulmar_commands::server::{Backup, NO_REDIS_REPLICAS};
+use fulmar_commands::table::CommandId;
+use fulmar_protocol::CommandError;
+use fulmar_protocol::resp::{Token, next_token};
+
+use crate::cluster::view::Owner;
+use crate::dispatch::halt::{Attempt, Event, Halt};
+use crate::forward::forwards::Reply;
+use crate::request::job::Stage;
+use crate::request::{Client, Context, Job};
+use crate::wire::form::ReplyForm;
+
+pub(super) const ID: CommandId = CommandId::named("sync");
+const DUMP: CommandId = CommandId::named("dump");
+
+/// It gives up after so long without progress, and pauses for so long after a step has failed.
+const PATIENCE_MS: u64 = 30_000;
+const RETRY_MS: u64 = 100;
+const SENT_BYTES_MAX: usize = 256 << 10;
+
+struct Transfer {
+    writer: Writer<Vec<u8>>,
+    /// How much of the writer's output is sent.
+    sent_bytes: usize,
+    /// Stands before and behind a file of unknown length.
+    mark: String,
+    /// Those that are left. The last is under way, in this term.
+    ranges: Vec<Range>,
+    term: Epoch,
+    /// The database and the cursor of the next step; `None` at the range's end.
+    next: Option<(i32, u64)>,
+    /// The keys of the last step that need a DUMP of their own, and their database.
+    large: Vec<Entry>,
+    database: i32,
+    part: Option<usize>,
+    answer: Option<Reply>,
+    failure: String,
+    not_before: Time,
+    deadline: Time,
+    flagged_count: i64,
+}
+
+pub(super) fn begin(
+    _: &[&[u8]],
+    client: &Client,
+    context: &mut Context<'_, '_>,
+) -> Attempt<Box<dyn Job>> {
+    let wanted = client.state.backup.ok_or(NO_REDIS_REPLICAS)?;
+    let (dispatcher, view) = (&*context.dispatcher, context.dispatcher.view());
+    if dispatcher.nodes().is_some() && view.is_none_or(|view| view.cluster.status().is_provisional)
+    {
+        return Err(CommandError::ClusterDown.into());
+    } else if view.is_some_and(|view| view.topology().format_level() < FormatLevel::BACKUPS) {
+        return Err(CommandError::Other("SYNC needs format level 4; use `fulmar export`").into());
+    }
+    let is_meant = |range| {
+        !client.state.is_cluster_client || view.is_none_or(|view| view.owner(range) == Owner::Own)
+    };
+    let mark = format!(
+        "{:020}{:020}",
+        dispatcher.host().random(),
+        dispatcher.host().random()
+    );
+    let writer = Writer::new(
+        format!("$EOF:{mark}\r\n").into_bytes(),
+        Dialect::Oldest,
+        &dispatcher.scripts.dump(),
+    );
+    Ok(Box::new(Transfer {
+        writer: writer.expect("the libraries were just dumped"),
+        sent_bytes: 0,
+        mark,
+        ranges: Range::all()
+            .filter(|&range| wanted == Backup::All && is_meant(range))
+            .collect(),
+        term: Epoch(0),
+        next: Some((0, 0)),
+        large: Vec::new(),
+        database: 0,
+        part: None,
+        answer: None,
+        failure: String::new(),
+        not_before: Time(0),
+        deadline: context.now().plus_ms(PATIENCE_MS),
+        flagged_count: 0,
+    }))
+}
+
+impl Job for Transfer {
+    fn step(
+        &mut self,
+        client: &mut Client,
+        _: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        if self.part.is_some() || context.output.is_full() {
+            return Err(Event::Reply.into());
+        }
+        let now = context.now();
+        if self.send(context.output.writer()) {
+            self.deadline = now.plus_ms(PATIENCE_MS);
+            return Err(Event::Step.into());
+        }
+        match self.ranges.last() {
+            // A file can't have an error, so the client sees only that it ends early.
+            _ if now >= self.deadline || context.dispatcher.process().is_stopping() => {
+                tracing::warn!(client = %client.state.address, cause = self.failure, "a backup is given up");
+            }
+            Some(_) if now < self.not_before => return Err(Event::Tick.into()),
+            Some(&range) => {
+                return Err(match self.advance(range, client, context) {
+                    Ok(()) => Event::Step,
+                    Err(Halt::Wait(event)) if event != Event::Cluster => event,
+                    Err(_) => Event::Tick,
+                }
+                .into());
+            }
+            None => self.finish(context.output.writer()),
+        }
+        client.state.is_closing = true;
+        Ok(())
+    }
+
+    fn handle_reply(&mut self, part: usize, reply: Reply) {
+        if self.part.take_if(|own| *own == part).is_some() {
+            self.answer = Some(reply);
+        }
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.writer.heap_bytes()
+    }
+
+    fn stage(&self) -> Stage {
+        Stage::Replying
+    }
+}
+
+impl Transfer {
+    /// False if there is nothing to send.
+    fn send(&mut self, out: &mut Vec<u8>) -> bool {
+        let written = self.writer.output();
+        let end = written.len().min(self.sent_bytes + SENT_BYTES_MAX);
+        out.extend_from_slice(&written[self.sent_bytes..end]);
+        self.sent_bytes = end;
+        if end == written.len() {
+            (*written, self.sent_bytes) = (Vec::new(), 0);
+        }
+        end > 0
+    }
+
+    fn finish(&mut self, out: &mut Vec<u8>) {
+        self.writer.finish().expect("a Vec takes any bytes");
+        self.send(out);
+        out.extend_from_slice(self.mark.as_bytes());
+        if let keys @ 1.. = self.flagged_count {
+            tracing::warn!(
+                keys,
+                "a backup lacks memcached's flags, which an RDB file can't carry; a snapshot has them"
+            );
+        }
+    }
+
+    /// Takes an answer, or asks for the next.
+    fn advance(
+        &mut self,
+        range: Range,
+        client: &mut Client,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (owner, term) = match context.dispatcher.view() {
+            // A minority may lack the range.
+            Some(view) if view.cluster.status().is_provisional => return Err(Event::Cluster.into()),
+            Some(view) => (view.owner(range), view.topology().copies(range).term),
+            None => (Owner::Own, Epoch(0)),
+        };
+        if std::mem::replace(&mut self.term, term) != term {
+            (self.next, self.large, self.answer) = (Some((0, 0)), Vec::new(), None);
+        }
+        if let Some(answer) = self.answer.take() {
+            match self.take(&answer) {
+                Some(()) => self.deadline = context.now().plus_ms(PATIENCE_MS),
+                None => self.not_before = context.now().plus_ms(RETRY_MS),
+            }
+        } else if let Some(key) = self.large.last().map(|entry| entry.key.clone()) {
+            self.ask(owner, (DUMP, &[b"DUMP", &key]), client, context)?;
+        } else if let Some((database, cursor)) = self.next {
+            self.database = database;
+            let cursor = cursor.to_string();
+            let args = ["CLUSTER", "DUMPSTEP", range.any_key(), &cursor].map(str::as_bytes);
+            self.ask(owner, (CommandId::CLUSTER_DUMPSTEP, &args), client, context)?;
+        } else {
+            self.ranges.pop();
+            self.writer.forget_keys();
+            self.next = Some((0, 0));
+        }
+        Ok(())
+    }
+
+    fn ask(
+        &mut self,
+        owner: Owner,
+        command: (CommandId, &[&[u8]]),
+        client: &mut Client,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        client.state.database = context
+            .dispatcher
+            .process()
+            .databases()
+            .find(self.database, "SYNC")?;
+        client.state.is_no_touch = true;
+        let (part, reply) = client.execute_at(owner, command, context)?;
+        self.part = reply.is_none().then_some(part);
+        self.answer = reply;
+        Ok(())
+    }
+
+    /// `None` if it has to be asked for again.
+    fn take(&mut self, answer: &Reply) -> Option<()> {
+        let Reply::Bytes(bytes) = answer else {
+            "a node does not answer".clone_into(&mut self.failure);
+            return None;
+        };
+        let mut rest = &bytes[..];
+        match next_token(&mut rest)? {
+            Token::Array(_) => self.take_step(rest),
+            Token::Bulk(payload) => self
+                .writer
+                .add(self.large.last()?, payload)
+                .ok()
+                .and_then(|_| self.large.pop())
+                .map(drop),
+            Token::Error(text) => {
+                self.failure = String::from_utf8_lossy(text).into();
+                None
+            }
+            // It was deleted meanwhile.
+            _ => self.large.pop().map(drop),
+        }
+    }
+
+    fn take_step(&mut self, mut rest: &[u8]) -> Option<()> {
+        let mut three = || [(); 3].map(|()| next_token(&mut rest));
+        let [
+            Some(Token::Integer(cursor)),
+            Some(Token::Integer(database)),
+            Some(Token::Integer(flagged_count)),
+        ] = three()
+        else {
+            return None;
+        };
+        while let [
+            Some(Token::Bulk(key)),
+            Some(Token::Integer(deadline)),
+            Some(value),
+        ] = three()
+        {
+            let entry = Entry {
+                database: self.database.try_into().ok()?,
+                key: key.to_vec(),
+                deadline: (deadline != 0).then_some(deadline),
+                idle_seconds: None,
+            };
+            match value {
+                Token::Bulk(payload) => _ = self.writer.add(&entry, payload).ok()?,
+                _ => self.large.push(entry),
+            }
+        }
+        self.flagged_count = self.flagged_count.saturating_add(flagged_count);
+        self.next = match (cursor, database) {
+            (0, 0) => None,
+            (0, next) => Some((next.try_into().ok()?, 0)),
+            _ => Some((self.database, cursor.cast_unsigned())),
+        };
+        Some(())
+    }
+}
