@@ -1,6 +1,7 @@
 """Runs the manual's shell examples as they are printed, a page at a time, in a network of their own.
 
 Each command of a `sh` block must succeed. One of a `console` block must print what is shown, where `...` stands for anything.
+A `python` block is added to the file that its first line names.
 """
 
 import os
@@ -20,9 +21,9 @@ ELSEWHERE = re.compile(r"(?m)^ *(cargo|podman|docker|helm|ssh) ")
 # What the reader has done before the block that has these words, with the functions of shell.sh.
 BEFORE = {
     "README.md": {"SET greeting": "fulmar serve"},
-    "getting-started.md": {"-p 7001": "ready 127.0.0.1:70{0,1,2}1"},
+    "getting-started.md": {"cluster status": "settled 127.0.0.1:70{0,1,2}1"},
     "back-up.md": {"SAVE": "ready 127.0.0.1:6379", "cluster stop": "three_nodes"},
-    "cluster.md": {"cluster status": "ready 10.0.0.{1,2,3}:6379"},
+    "cluster.md": {"cluster status": "settled 10.0.0.{1,2,3}:6379"},
     "confirm.md": {"SHARE SET jobs": "three_nodes"},
     "layouts.md": {"cluster layout": "three_nodes"},
     "move-in.md": {"convert": "old_servers; three_nodes --layout whole --sentinel-port 26379"},
@@ -37,10 +38,12 @@ BEFORE = {
 def script_of(page):
     """The page's commands, and what those of its `console` blocks print into numbered files."""
     lines, outputs, before = [], [], dict(BEFORE.get(page.name, {}))
-    for kind, block in re.findall(r"(?ms)^```(sh|console)\n(.*?)^```", page.read_text()):
+    for kind, block in re.findall(r"(?ms)^```(sh|console|python)\n(.*?)^```", page.read_text()):
         lines += [before.pop(words) for words in list(before) if words in block]
         if ELSEWHERE.search(block):
             run("bash", "-n", stdin=block)
+        elif kind == "python":
+            lines.append(f"cat >> {block.split()[1]} <<'END'\n{block}END")
         elif kind == "sh":
             lines.append(block)
         else:

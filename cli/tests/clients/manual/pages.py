@@ -1,4 +1,4 @@
-"""The manual's links, length and references."""
+"""The manual's links and references."""
 
 import os
 import re
@@ -61,7 +61,7 @@ def links(context):
 def each_guarantee_is_held(context):
     checkers = "".join(path.read_text() for path in ROOT.glob("net/sim/src/**/*.rs"))
     rows = [line for line in (ROOT / "docs/guarantees.md").read_text().splitlines() if line.startswith("| ")]
-    holders = {name.strip(" `") for row in rows for name in row.split("|")[-2].split(",")} - {"held by"}
+    holders = {name.strip(" `") for row in rows for name in row.split("|")[-2].split(",")} - {"tested by"}
     equal({name for name in holders if name not in REGISTRY and f'"{name}"' not in checkers}, set(), "unknown checks")
 
 
@@ -112,3 +112,9 @@ def metrics(context):
     if "FULMAR_WRITE_DOCS" in os.environ:
         page.write_text(metrics_page(texts[-1]))
     require(page.read_text() == metrics_page(texts[-1]), "metrics.md is out of date; run this check with FULMAR_WRITE_DOCS=1")
+
+
+@check(timeout=20, **ONCE)
+def each_alert_has_a_remedy(context):
+    alerts = re.findall(r"alert: (\w+)", (ROOT / "cli/packaging/monitoring/alerts.yml").read_text())
+    equal(set(re.findall(r"(?m)^\| `(Fulmar\w+)`", (ROOT / "docs/tasks/troubleshoot.md").read_text())), set(alerts), "the alerts")

@@ -32,6 +32,11 @@ ready() {
     done
 }
 
+settled() {
+    ready "$@"
+    until [[ $(fulmar cluster status --node "$1") == *'moves:    none'* ]]; do sleep 0.1; done
+}
+
 three_nodes() {
     for number in 1 2 3; do
         fulmar serve --cluster --bootstrap-expect 3 --join 10.0.0.1:16379 --bind 10.0.0.$number --node-dir node$number \

@@ -65,8 +65,8 @@ excuses! {
     OldFormatLevel: "tasks/upgrade.md", "scans may miss keys that move";
     LateRights: "tasks/secure.md", "Other nodes get them when they return.";
     LateInvalidation: "reference/differences.md", "may have missed changes while without a quorum, invalidates what its clients have read";
-    ClockJump: "reference/types.md", "Deadlines are Unix times, so unlike those of keys they follow a jump of the wall clock.";
-    ShiftedSnapshot: "tasks/back-up.md", "A wall clock that is set between saving and loading shifts the TTLs.";
+    ClockJump: "reference/types.md", "Unlike keys, fields expire early or late if the system clock is set.";
+    ShiftedSnapshot: "tasks/back-up.md", "Setting the system clock between saving and loading shifts the TTLs.";
     JobOnItsWay: "tasks/queues.md", "a job that was on its way to it is lost";
 }
 
