@@ -20,7 +20,10 @@ fn version(cache: &mut Cache, key: &Key<'_>, now: Time) -> Result<Option<Version
     let Some(old) = cache.look_up_any(key, now).map(|item| item.attributes()) else {
         return Ok(None);
     };
-    let version = old.version.or_else(|| Some(cache.new_version()));
+    if old.version.is_some() {
+        return Ok(old.version);
+    }
+    let version = Some(cache.new_version());
     cache.set_attributes(key, Expiry::Keep, Attributes { version, ..old }, now)?;
     Ok(version)
 }

@@ -40,6 +40,22 @@ proptest! {
     }
 }
 
+#[test]
+fn items_expire_while_a_cache_without_eviction_is_over_its_limit() {
+    let (mut pair, ms) = (Pair::new(703 * 1024, false, Eviction::Never), 6_366_808_320);
+    pair.run(Operation::SetMany {
+        first: 0,
+        count: 17,
+        len: 12_253,
+        ttl: Ttl::In(ms),
+    });
+    pair.run(Operation::SetExpiry(17, Ttl::Never));
+    pair.run(Operation::Reserve(35_641));
+    pair.run(Operation::Advance { ms, work_max: 0 });
+    pair.run(Operation::Get(0));
+    pair.finish();
+}
+
 /// The generator must reach the cases that the model checks.
 #[test]
 fn a_class_that_evicts_for_itself_is_proven_exact() {
