@@ -4,6 +4,7 @@
 //! as primaries are applied through [`ShardStore`].
 
 mod absent_keys;
+mod effects;
 mod fetches;
 mod held_writes;
 mod intent;
@@ -16,6 +17,7 @@ mod recent_edits;
 mod store;
 mod whole;
 
+use effects::Way;
 use fulmar_cluster::replication::{LogOffset, Replication, Stamp};
 use fulmar_cluster::{FormatLevel, Range, Time};
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
@@ -26,10 +28,11 @@ use pieces::Arriving;
 use pins::Pins;
 use recent_edits::RecentEdits;
 use std::cell::RefCell;
+use std::sync::Arc;
 
 pub(crate) use self::held_writes::UNLOGGED;
 use crate::memory::HeldChanges;
-use crate::{Cause, Change, Charge, Effect, Now, Shard};
+use crate::{Budget, Cause, Change, Charge, Effect, Now, Shard};
 
 pub(crate) use held_writes::HeldWrites;
 use names::Names;
@@ -40,9 +43,6 @@ pub use store::ShardStore;
 const LARGE_WRITE_BYTES: usize = 4 << 20;
 /// An element of a collection takes a follower as long as this many bytes of a string.
 const ELEMENT_BYTES: usize = 512;
-
-/// A transaction's effects take at most about this fraction of the log, or they would push out its first entries.
-const TRANSACTION_LOG_DIVISOR: usize = 8;
 
 /// A shard's replication, and its state in the shard.
 pub(crate) struct Replica {
@@ -62,6 +62,9 @@ pub(crate) struct Replica {
     pub(crate) held: Option<Box<HeldWrites>>,
     old_values: OldValues,
     held_changes: HeldChanges,
+    /// Spilled effects count like the changes that a follower holds.
+    spilled: HeldChanges,
+    budget: Option<Arc<Budget>>,
     recent_edits: RecentEdits,
     /// The present command may write several keys.
     is_transaction: bool,
@@ -96,14 +99,6 @@ impl Replica {
     fn expect_several_keys(&mut self, are_several: bool) {
         self.is_transaction = are_several;
         self.replication.expect_several_keys(are_several);
-    }
-
-    /// Whether an effect might keep followers from getting its transaction whole, so that the value must be sent instead.
-    fn needs_value(&mut self, key: &Key<'_>, changes: &[u8], cache: &Cache, now: Now) -> bool {
-        let logged_bytes = self.replication.log_head().0 - self.command_at.0;
-        self.is_transaction
-            && (logged_bytes > (self.replication.log_bytes_max() / TRANSACTION_LOG_DIVISOR) as u64
-                || cache.has_flash() && self.recent_edits.note(key, changes.len(), cache, now.time))
     }
 
     /// Appends a change to the log.
@@ -148,9 +143,11 @@ impl Replica {
         if !matches!(effect, Effect::Missing) {
             self.absent_keys.forget(key);
         }
-        if let Some(held) = &mut self.held {
+        if let Some(bytes_max) = self.held.is_some().then(|| self.effect_bytes_max())
+            && let Some(held) = &mut self.held
+        {
             held.invalidated.extend(invalidates.then(|| key.hash()));
-            return held.push(key, effect, self.replication.effect_bytes_max(), cache);
+            return held.push(key, effect, bytes_max, cache);
         }
         self.append(cache, key, (effect, invalidates), now);
     }
@@ -167,21 +164,30 @@ impl Replica {
         if !invalidates && self.replication.is_primary(range) {
             self.replication.spare_other_copies();
         }
+        let way = match effect {
+            Effect::Edited(Some(_), changes) => self.way_of(key, changes.len(), cache, now),
+            _ => Way::WholeValue,
+        };
         let stamp = match effect {
             Effect::Deleted | Effect::Missing => {
                 self.replication.log_deletion(range, bytes, time);
                 None
             }
             Effect::Short => self.replication.log_change(range, bytes, time).and(None),
-            Effect::Edited(Some(before), changes)
-                if !self.needs_value(key, changes, cache, now) =>
-            {
+            Effect::Edited(Some(before), changes) if way != Way::WholeValue => {
                 self.command_bytes += changes.len();
                 let deadline = cache
                     .peek_any(key, now.time)
                     .and_then(|item| item.deadline());
                 let deadline = deadline.map(|deadline| Time(deadline.0));
-                (self.replication).log_effect(range, bytes, (before, changes), deadline, time)
+                let in_log = if way == Way::InLog { changes } else { &[] };
+                let stamp =
+                    (self.replication).log_effect(range, bytes, (before, in_log), deadline, time);
+                if way == Way::Spilled {
+                    stamp.inspect(|_| self.replication.spill(changes));
+                    self.charge_spilled(0, cache);
+                }
+                stamp
             }
             Effect::Whole | Effect::Edited(..) => {
                 // A string that was fetched stays until it is sent, so that it goes with the rest of its transaction.
@@ -225,6 +231,8 @@ impl Shard {
             held: None,
             old_values: OldValues::new(),
             held_changes: HeldChanges::default(),
+            spilled: HeldChanges::default(),
+            budget: self.budget.clone(),
             recent_edits: RecentEdits::default(),
             is_transaction: false,
             command_at: LogOffset(0),
@@ -234,6 +242,14 @@ impl Shard {
             last_large_write: LogOffset(0),
             has_lost_values: false,
         }));
+    }
+
+    /// Makes its buffers count towards a node's memory.
+    pub fn set_budget(&mut self, budget: &Arc<Budget>) {
+        self.budget = Some(Arc::clone(budget));
+        if let Some(replica) = &mut self.replica {
+            replica.budget.clone_from(&self.budget);
+        }
     }
 
     /// Its replication, if it has one.
@@ -293,6 +309,13 @@ impl Shard {
         pins.release_unused(cache);
         if !old_values.is_empty() {
             old_values.trim(replication, budget.as_ref());
+        }
+        if let Some(replica) = replica
+            .as_mut()
+            .filter(|one| one.replication.spilled_bytes() > 0)
+        {
+            replica.replication.free_spilled();
+            replica.charge_spilled(0, cache);
         }
         if !wishes.is_empty() {
             self.fetch_for_followers(wishes, now);
@@ -399,7 +422,7 @@ impl Shard {
     }
 
     pub(crate) fn stamp_of(&self, item: &Item<'_>, bytes_count: usize) -> Option<Stamp> {
-        let bytes_max = self.replication()?.effect_bytes_max();
+        let bytes_max = self.replica.as_ref()?.effect_bytes_max();
         let pays = match item.string().map(|value| value.len()) {
             // A follower may keep a shorter value in one piece, which has no room for a stamp.
             Some(length) => length > INLINE_ITEM_BYTES_MAX && bytes_count <= bytes_max.min(length),

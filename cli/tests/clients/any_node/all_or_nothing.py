@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from checks import check
 from cluster import Cluster
 from harness import require, wait_until
+from keeping.data import send_all
 from resp import Closed, Connection, encode
 
 ONCE = {"timeout": 180, "shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
@@ -92,3 +93,18 @@ def on_any_keys_of_the_layout_whole(context):
     with Cluster(context, 3, replicas=2, max_memory="256MiB", layout="whole") as cluster:
         for kind, how in KINDS.items():
             kill_amid(cluster, kind, *how)
+
+
+@check(**ONCE)
+def in_a_hash_that_does_not_fit_twice(context):
+    """By many commands, and by one."""
+    with Cluster(context, 2, max_memory="64MiB", eviction="noeviction") as cluster:
+        primary = cluster.owner_of("hash")
+        with primary.connect(30) as link, Connection(next(node for node in cluster.nodes if node is not primary).replica_port, 30) as replica:
+            send_all(link, [*(("HSET", "hash", field, "a" * 1_000) for field in range(34_000)), ("WAIT", 1, 20_000)])
+            for value, count in (b"b" * 1_000, 1), (b"c" * 1_000, 600):
+                edits = [("HSET", "hash", *(word for field in range(start, start + count) for word in (field, value))) for start in range(0, 3_000, count)]
+                send_all(link, [("MULTI",), *edits, ("EXEC",)])
+                end = time.monotonic() + 20
+                while (seen := set(replica.ok("HMGET", "hash", 0, 2_999))) != {value}:
+                    require(len(seen) == 1 and None not in seen and time.monotonic() < end, "the replica has lost the hash, or has a part")

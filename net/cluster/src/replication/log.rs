@@ -10,6 +10,8 @@
 //! It has no whole values: these are read when an entry is sent. Appending allocates nothing. The oldest
 //! entries are dropped when there is no room, or when they are too old.
 //!
+//! An effect's changes can be *spilled*: kept beside the ring, until the followers have them. From then on its entry only names the key.
+//!
 //! # Invariants
 //! 1. An entry lies in the ring in one piece. Offsets only rise; an offset's place is its remainder.
 //! 2. `head - oldest` is at most the ring's size.
@@ -73,6 +75,9 @@ pub struct Log {
     /// The flags for the next entry.
     next_flags: u16,
     transactions_end: u64,
+    /// Changes, with the ends of their entries.
+    spilled: VecDeque<(u64, Box<[u8]>)>,
+    spilled_bytes: usize,
 }
 
 /// Range, seq and the length of the key.
@@ -96,6 +101,8 @@ const DELETED: u16 = 1 << 14;
 const JOINED: u16 = 1 << 15;
 /// Stamp, term, deadline and the length of the changes.
 const EFFECT_HEADER_BYTES: usize = 16 + 8 + 8 + 4;
+/// Stands in place of the length of changes.
+const SPILLED: u32 = u32::MAX;
 /// Stands in place of a range: the rest of the ring is skipped.
 const SKIP: u16 = u16::MAX;
 /// The precision of ages, in milliseconds.
@@ -118,6 +125,8 @@ impl Log {
             marks: VecDeque::new(),
             next_flags: 0,
             transactions_end: 0,
+            spilled: VecDeque::new(),
+            spilled_bytes: 0,
         }
     }
 
@@ -183,6 +192,57 @@ impl Log {
             self.add_mark(now, mark);
         }
         self.head += entry_bytes as u64;
+    }
+
+    /// Gives the last entry its changes. It was appended as an effect without any.
+    pub(super) fn spill(&mut self, changes: &[u8]) {
+        let end = self.place(self.head - 1) + 1;
+        self.ring[end - size_of_val(&SPILLED)..end].copy_from_slice(&SPILLED.to_le_bytes());
+        self.spilled.push_back((self.head, changes.into()));
+        self.spilled_bytes += changes.len();
+    }
+
+    /// The memory of the spilled changes.
+    #[inline]
+    pub(super) fn spilled_bytes(&self) -> usize {
+        self.spilled_bytes + self.spilled.capacity() * size_of::<(u64, Box<[u8]>)>()
+    }
+
+    /// Frees those before an entry.
+    pub(super) fn free_spilled(&mut self, first_needed: LogOffset) {
+        let count = self
+            .spilled
+            .partition_point(|&(end, _)| end <= first_needed.0);
+        self.spilled_bytes -= self
+            .spilled
+            .drain(..count)
+            .map(|(_, changes)| changes.len())
+            .sum::<usize>();
+        if self.spilled.is_empty() {
+            self.spilled = VecDeque::new();
+        }
+    }
+
+    /// The entry of a spilled effect, which ends at `end`.
+    #[cold]
+    fn unspill<'l>(
+        &'l self,
+        end: u64,
+        key: &'l [u8],
+        effect: Effect<'l>,
+        deadline: Option<Time>,
+    ) -> LogKind<'l> {
+        match self.spilled.binary_search_by_key(&end, |&(end, _)| end) {
+            Ok(index) => LogKind::Edited(
+                key,
+                Effect {
+                    changes: &self.spilled[index].1,
+                    ..effect
+                },
+                deadline,
+            ),
+            Err(_) => LogKind::Changed(key),
+        }
     }
 
     #[cold]
@@ -293,9 +353,18 @@ impl Log {
             },
             _ => {
                 let (key, rest) = rest.split_at(usize::from(length - EDITED));
-                let (effect, deadline) = read_effect(rest);
+                let (effect, deadline, is_spilled) = read_effect(rest);
                 let body_bytes = key.len() + EFFECT_HEADER_BYTES + effect.changes.len();
-                (LogKind::Edited(key, effect, deadline), body_bytes)
+                let kind = match is_spilled {
+                    true => self.unspill(
+                        offset + (HEADER_BYTES + body_bytes) as u64,
+                        key,
+                        effect,
+                        deadline,
+                    ),
+                    false => LogKind::Edited(key, effect, deadline),
+                };
+                (kind, body_bytes)
             }
         };
         let entry = LogEntry {
@@ -380,20 +449,25 @@ fn write_effect(effect: &Effect<'_>, deadline: Option<Time>, mut out: &mut [u8])
     out.put_slice(effect.changes);
 }
 
-fn read_effect(mut bytes: &[u8]) -> (Effect<'_>, Option<Time>) {
+/// With its deadline, and whether its changes are spilled.
+fn read_effect(mut bytes: &[u8]) -> (Effect<'_>, Option<Time>, bool) {
     let before = Stamp {
         term: Epoch(bytes.get_u64_le()),
         seq: Seq(bytes.get_u64_le()),
     };
     let term = Epoch(bytes.get_u64_le());
     let deadline = Some(Time(bytes.get_u64_le())).filter(|time| time.0 > 0);
-    let length = bytes.get_u32_le() as usize;
+    let length = bytes.get_u32_le();
     let effect = Effect {
         before,
         term,
-        changes: &bytes[..length],
+        changes: if length == SPILLED {
+            &[]
+        } else {
+            &bytes[..length as usize]
+        },
     };
-    (effect, deadline)
+    (effect, deadline, length == SPILLED)
 }
 
 #[cfg(test)]

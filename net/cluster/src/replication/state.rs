@@ -231,6 +231,23 @@ impl Replication {
         self.log(range, LogKind::Edited(key, effect, deadline), now)
     }
 
+    /// Gives changes of any length to the effect that was just logged without any. They take no room in the log.
+    pub fn spill(&mut self, changes: &[u8]) {
+        assert!(changes.len() <= super::limits::EFFECT_BYTES_MAX);
+        self.log.spill(changes);
+    }
+
+    /// The memory of such changes.
+    #[inline]
+    pub fn spilled_bytes(&self) -> usize {
+        self.log.spilled_bytes()
+    }
+
+    /// Frees those that all followers have.
+    pub fn free_spilled(&mut self) {
+        self.log.free_spilled(self.first_unacknowledged());
+    }
+
     /// Notes that a command read the key with this hash. Does nothing unless others follow its range.
     #[inline]
     pub fn note_read(&mut self, range: Range, key: &[u8], hash: u64) {

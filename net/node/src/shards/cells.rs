@@ -15,9 +15,7 @@ impl Cells {
         budget: &Arc<Budget>,
         observer: Option<fn(usize)>,
     ) -> Arc<Self> {
-        shards
-            .iter_mut()
-            .for_each(|shard| shard.budget = Some(Arc::clone(budget)));
+        shards.iter_mut().for_each(|shard| shard.set_budget(budget));
         let cells = Arc::new(Self::new(shards, observer));
         budget.supply(Arc::<Self>::downgrade(&cells));
         cells

@@ -217,6 +217,12 @@ impl Cluster {
         let places = 0..self.nodes.len();
         let (primaries, others): (Vec<usize>, Vec<usize>) =
             places.partition(|&place| is_primary(&self.nodes[place]));
+        // After a hand-over, the former primary serves reads again once it follows.
+        settle("a replica answers", || {
+            others
+                .iter()
+                .any(|&place| answers(self.nodes[place].resp()))
+        });
         let (replicas, strangers): (Vec<usize>, Vec<usize>) = others
             .into_iter()
             .partition(|&place| answers(self.nodes[place].resp()));

@@ -238,7 +238,7 @@ impl Shard {
     /// The longest effect; `None` outside of a cluster. An error if not all of its members know collections.
     #[inline]
     pub(crate) fn collection_effect_bytes_max(&self) -> Result<Option<usize>, CommandError> {
-        match self.replication().map(|one| one.effect_bytes_max()) {
+        match self.replica.as_ref().map(|one| one.effect_bytes_max()) {
             Some(0) => Err(CommandError::FormatLevelTooLow),
             bytes_max => Ok(bytes_max),
         }
