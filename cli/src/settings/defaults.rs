@@ -12,12 +12,14 @@ use fulmar_server::{ARENA_BYTES_MAX, SHARD_BYTES_MIN, base_bytes_max};
 use crate::size::Size;
 
 pub(super) const SHARDS_MAX: u16 = 1_024;
+/// In a smaller shard, the partly filled pages of all item sizes leave little room.
+const SHARD_SIZE_MIN: Size = Size(16 << 20);
 
 /// The number of shards for this many CPUs, and the reason.
 ///
 /// A quota is rounded down. Two busy threads with a quota of 1.5 CPUs would use it up after three quarters of
 /// each period, and all clients would then wait for the next one, usually for 25 ms.
-pub(crate) fn shards(granted: &Granted, cpus_count: usize) -> (u16, String) {
+pub(crate) fn shards(granted: &Granted, cpus_count: usize, limit: Option<Size>) -> (u16, String) {
     let by_cpus = u16::try_from(cpus_count).unwrap_or(u16::MAX);
     let by_memory = (1..=SHARDS_MAX)
         .take_while(|&shards| base_bytes_max(shards) <= granted.memory_bytes / 4)
@@ -36,6 +38,13 @@ pub(crate) fn shards(granted: &Granted, cpus_count: usize) -> (u16, String) {
         least = (
             by_memory,
             format!("more would take too much of {}", memory(granted)),
+        );
+    }
+    let by_limit = limit.and_then(|limit| u16::try_from(limit.0 / SHARD_SIZE_MIN.0).ok());
+    if let Some(count) = by_limit.filter(|&count| count.max(1) < least.0) {
+        least = (
+            count,
+            format!("one per {SHARD_SIZE_MIN} of the memory limit"),
         );
     }
     (least.0.clamp(1, SHARDS_MAX), least.1)
@@ -73,7 +82,7 @@ pub(crate) fn explain(
     shards: u16,
     limit: Size,
 ) -> Option<String> {
-    let (shards_default, why_shards) = self::shards(granted, cpus_count);
+    let (shards_default, why_shards) = self::shards(granted, cpus_count, Some(limit));
     let (limit_default, why_limit) = max_memory(granted, shards);
     let noun = if shards == 1 { "shard" } else { "shards" };
     let parts = [
@@ -124,8 +133,14 @@ mod tests {
             (Some(f64::INFINITY), 2, 2),
             (None, 100_000, 1_024),
         ] {
-            let (count, why) = shards(&granted(1 << 20, quota), cpus_count);
+            let (count, why) = shards(&granted(1 << 20, quota), cpus_count, None);
             assert_eq!(count, expected, "{quota:?} of {cpus_count}: {why}");
+        }
+        for (mib, expected) in [(8, 1), (96, 6), (1 << 30, 16)] {
+            assert_eq!(
+                shards(&granted(1 << 20, None), 16, Some(Size(mib << 20))).0,
+                expected
+            );
         }
     }
 
@@ -135,7 +150,7 @@ mod tests {
         for memory_mib in [64, 128, 256, 300, 512, 1_024, 4_096, 1 << 20] {
             for cpus_count in [1, 2, 8, 64, 1_024] {
                 let granted = granted(memory_mib, None);
-                let (shards, _) = shards(&granted, cpus_count);
+                let (shards, _) = shards(&granted, cpus_count, None);
                 let (limit, why) = max_memory(&granted, shards);
                 let all = limit.0 + base_bytes_max(shards);
                 assert!(

@@ -47,7 +47,7 @@ impl Settings {
         }
         let shards = settings
             .shards
-            .unwrap_or_else(|| defaults::shards(&granted, cpus.len()).0);
+            .unwrap_or_else(|| defaults::shards(&granted, cpus.len(), settings.max_memory).0);
         if !(1..=defaults::SHARDS_MAX).contains(&shards) {
             return Err(SettingsError::ShardsCount(shards));
         }

@@ -41,6 +41,14 @@ def of_many_sizes_into_many_shards(context):
         require(link.ok("DBSIZE") == len(lengths), f"{link.ok('DBSIZE')} keys are left")
 
 
+@check(timeout=60, **ONCE)
+def many_shards_begin_while_there_is_room_for_their_tables(context):
+    with context.serve(max_memory="160MiB", compression=None, shards=16) as server, Connection(server.port, 60) as link:
+        send_all(link, [("SET", f"page:{number}", value("one", number % 997, 1_500)) for number in range(60_000)])
+        require(info(link, "used_memory") < 125 << 20, "it is too full for this check")
+        wait_until(lambda: info(link, "compressed_keys"), 15, "it compresses")
+
+
 @check(timeout=120, **ONCE)
 def in_a_share_beside_noise(context):
     shares, numbers = "kept PREFIX kept: MIN 10mb POLICY noeviction;small PREFIX small: MIN 10mb MAX 10mb", range(12_000)
