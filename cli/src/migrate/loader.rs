@@ -23,6 +23,8 @@ pub(super) struct Loader<'p> {
     /// Keys of the selected database with their first payloads.
     queue: Vec<(Entry, Vec<u8>)>,
     queue_bytes: usize,
+    /// The names of those that it has loaded.
+    libraries: Vec<Vec<u8>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,6 +68,7 @@ impl<'p> Loader<'p> {
             stage: Stage::Dropped,
             queue: Vec::new(),
             queue_bytes: 0,
+            libraries: Vec::new(),
         }
     }
 
@@ -258,6 +261,19 @@ impl<'p> Loader<'p> {
             .call(&[b"FUNCTION", b"LOAD", b"REPLACE", text], is_passing)?;
         let first_line = text.split(|&byte| byte == b'\n').next().unwrap_or_default();
         error_in(&reply).inspect(|error| self.progress.leave_out(first_line, error));
+        if let redis::Value::BulkString(name) = reply {
+            self.libraries.push(name);
+        }
+        Ok(())
+    }
+
+    /// Deletes the libraries that it has loaded, since the source may no longer have them.
+    pub(super) fn unload_libraries(&mut self) -> Done {
+        while let Some(name) = self.libraries.last() {
+            self.target
+                .call(&[b"FUNCTION", b"DELETE", name], is_passing)?;
+            self.libraries.pop();
+        }
         Ok(())
     }
 

@@ -9,9 +9,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use fulmar_commands::rdb;
+use redis::{FromRedisValue, Value};
 
 use super::loader::Loader;
-use super::pipeline::Pipeline;
+use super::pipeline::{Pipeline, is_passing_or_unknown};
 use super::progress::{Lag, Progress};
 use super::scan::{self, KEYS_PER_STEP, LARGE_BYTES};
 use super::tracking::{POLL_GAP, Tracking};
@@ -31,6 +32,9 @@ const QUIET_MIN: Duration = Duration::from_millis(500);
 pub(super) struct Mirror<'p> {
     /// The source's first address.
     name: String,
+    target_id: Option<String>,
+    /// The target's statistics of flushes and swaps, none of which come from here.
+    target_flushes: String,
     source: Pipeline,
     tracking: Tracking,
     loader: Loader<'p>,
@@ -41,10 +45,21 @@ pub(super) struct Mirror<'p> {
     /// The hashes of those with long payloads.
     large: HashSet<u64>,
     large_copied_at: Instant,
+    /// The same for those with fields that expire.
+    timed: HashSet<u64>,
     /// The databases in which the source has or had keys.
     databases: BTreeSet<u64>,
     /// Changes to their consumer groups are not reported, so they are copied again at the end.
     streams: HashMap<u64, Vec<u8>>,
+}
+
+/// The id of its cluster or its process.
+fn identity(server: &mut Pipeline) -> Done<Option<String>> {
+    let info = server.info("default")?;
+    Ok(["cluster_id", "run_id"]
+        .iter()
+        .find_map(|name| info_field(&info, name))
+        .map(str::to_owned))
 }
 
 /// Connects anew, through the node at `address`.
@@ -59,17 +74,8 @@ impl<'p> Mirror<'p> {
         mut loader: Loader<'p>,
         progress: &'p Progress,
     ) -> Done<Self> {
-        let identity = |server: &mut Pipeline| -> Done<_> {
-            let info = server.info("default")?;
-            Ok(["cluster_id", "run_id"]
-                .iter()
-                .find_map(|name| info_field(&info, name))
-                .map(str::to_owned))
-        };
-        if identity(&mut source)?
-            .zip(identity(&mut loader.target)?)
-            .is_some_and(|(one, other)| one == other)
-        {
+        let target_id = identity(&mut loader.target)?;
+        if target_id.is_some() && target_id == identity(&mut source)? {
             return Err(Failure::Other("the target is the source".to_owned()));
         }
         let (source, tracking) = connect(&source, source.node.address()).map_err(|failure| match failure {
@@ -88,6 +94,9 @@ impl<'p> Mirror<'p> {
             copied: HashSet::new(),
             databases: BTreeSet::new(),
             large: HashSet::new(),
+            timed: HashSet::new(),
+            target_id,
+            target_flushes: String::new(),
             large_copied_at: Instant::now(),
             streams: HashMap::new(),
         })
@@ -110,9 +119,12 @@ impl<'p> Mirror<'p> {
                 Err(Failure::Unsettled) => self.reconnect()?,
                 Err(Failure::Node(
                     NodeError::Connection { address, .. } | NodeError::Silent(address),
-                )) if address != self.loader.target.node.address() && losses_count < LOSSES_MAX => {
+                )) if losses_count < LOSSES_MAX => {
                     losses_count += 1;
-                    self.reconnect()?;
+                    match address == self.loader.target.node.address() {
+                        true => self.reconnect_target()?,
+                        false => self.reconnect()?,
+                    }
                 }
                 Err(failure) => return Err(failure),
             }
@@ -153,34 +165,85 @@ impl<'p> Mirror<'p> {
         Err(Failure::Other(format!("lost {}: {causes}", self.name)))
     }
 
-    /// The last round, and a look at whether the writes have stopped. A key that has only expired is on neither side.
+    /// A target that has restarted may have loaded old keys.
+    fn reconnect_target(&mut self) -> Done {
+        let started = Instant::now();
+        while started.elapsed() < PATIENCE {
+            sleep(POLL_GAP);
+            if let Ok(mut target) = self.loader.target.another() {
+                if identity(&mut target)? != self.target_id {
+                    break;
+                }
+                (self.loader.target, self.tracking.changed.is_all) = (target, true);
+                return Ok(());
+            }
+        }
+        Err(Failure::Other(format!(
+            "lost {}: it is unreachable, or has restarted",
+            self.loader.target.node.address()
+        )))
+    }
+
+    /// The last round, and a look at whether the writes have stopped.
     fn finish(&mut self) -> Done {
         self.catch_up(true)?;
         sleep(QUIET_MIN);
         self.tracking.poll()?;
         self.databases.extend(self.tracking.databases()?);
         let mut is_written = self.tracking.changed.is_all;
-        for server in [&mut self.source, &mut self.loader.target] {
-            for &database in &self.databases {
-                if !is_written && server.select(database)? {
-                    (self.tracking.changed.keys.iter())
-                        .try_for_each(|key| server.push(&[b"EXISTS", key]))?;
-                    is_written = server.finish()?.contains(&redis::Value::Int(1));
-                }
-            }
+        for database in self.databases.clone() {
+            is_written = is_written || self.is_written(database)?;
         }
         self.progress.is_still_written.fetch_or(is_written, Relaxed);
         Ok(())
     }
 
+    /// Whether the changed keys have more than expired. An expired key is on neither side, and expired fields only shrink a hash.
+    fn is_written(&mut self, database: u64) -> Done<bool> {
+        if !self.source.select(database)? || !self.loader.target.select(database)? {
+            return Ok(false);
+        }
+        for key in &self.tracking.changed.keys {
+            let is_timed = self.timed.contains(&self.hash(database, key));
+            let [old, new] = [&mut self.loader.target, &mut self.source].map(|server| {
+                server.call(
+                    &[if is_timed { b"HGETALL" } else { b"EXISTS" }, key],
+                    is_passing_or_unknown,
+                )
+            });
+            let is_same = match (old?, new?) {
+                (Value::Array(old), Value::Array(new)) => {
+                    let [old, new] = [old, new].map(|all| {
+                        HashMap::<Vec<u8>, Vec<u8>>::from_redis_value(Value::Array(all))
+                            .unwrap_or_default()
+                    });
+                    new.iter()
+                        .all(|(field, value)| old.get(field) == Some(value))
+                }
+                both => both == (Value::Int(0), Value::Int(0)),
+            };
+            if !is_same {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Copies what has changed until now.
     fn catch_up(&mut self, is_last: bool) -> Done {
-        self.loader.target.keep_alive()?;
+        let info = self.loader.target.info("commandstats")?;
+        let flushes: String = info
+            .lines()
+            .filter(|line| line.starts_with("cmdstat_flush") || line.starts_with("cmdstat_swapdb"))
+            .collect();
+        self.tracking.changed.is_all |=
+            std::mem::replace(&mut self.target_flushes, flushes) != self.target_flushes;
         self.tracking.poll()?;
         self.source.keep_alive()?;
         let since = self.tracking.polled_at;
         let copies_all = std::mem::take(&mut self.tracking.changed.is_all);
         if copies_all || is_last {
+            self.loader.unload_libraries()?;
             scan::copy_libraries(&mut self.source, &mut self.loader, self.progress)?;
         }
         match copies_all {
@@ -248,6 +311,7 @@ impl<'p> Mirror<'p> {
         self.progress
             .followed_count
             .fetch_add(keys.len() as u64, Relaxed);
+        keys.iter().for_each(|key| self.progress.retry(key));
         if is_last {
             keys.extend(self.streams.values().cloned());
         }
@@ -279,16 +343,20 @@ impl<'p> Mirror<'p> {
         let values = scan::dump(&mut self.source, keys, self.progress)?;
         // Not only those that are gone: an old value must not stay if the target refuses the new one.
         let mut old = keys.to_vec();
-        old.retain(|key| {
-            let hash = self.hash(database, key);
-            self.large.remove(&hash);
-            self.streams.remove(&hash);
-            self.copied.remove(&hash)
-        });
+        old.retain(|key| self.copied.contains(&self.hash(database, key)));
         self.loader.delete(database, &old)?;
+        for key in old {
+            let hash = self.hash(database, &key);
+            self.streams.remove(&hash);
+            for hashes in [&mut self.copied, &mut self.large, &mut self.timed] {
+                hashes.remove(&hash);
+            }
+        }
         for (entry, payload) in &values {
             let hash = self.hash(database, &entry.key);
             self.copied.insert(hash);
+            self.timed
+                .extend(rdb::is_timed_hash(payload).then_some(hash));
             self.large
                 .extend((payload.len() >= LARGE_BYTES).then_some(hash));
             self.streams

@@ -62,6 +62,13 @@ pub(super) struct Lag {
     pub(super) keys_count: usize,
 }
 
+fn example(name: &[u8]) -> String {
+    format!(
+        "\"{}\"",
+        name[..name.len().min(EXAMPLE_BYTES_MAX)].escape_ascii()
+    )
+}
+
 impl Progress {
     pub(super) fn new(rate: Size) -> Arc<Self> {
         Arc::new(Self {
@@ -93,16 +100,22 @@ impl Progress {
             .entry(if has_room { reason } else { "other reasons" }.to_owned())
             .or_default();
         if hashes.insert(hashes.hasher().hash_one(name)) && names.len() < EXAMPLES_MAX {
-            names.push(format!(
-                "\"{}\"",
-                name[..name.len().min(EXAMPLE_BYTES_MAX)].escape_ascii()
-            ));
+            names.push(example(name));
         }
     }
 
     /// The same for keys whose names are not known.
     pub(super) fn leave_out_unnamed(&self, what: String) {
         self.state().left_out.entry(what).or_default();
+    }
+
+    /// A key is about to be copied again, so it no longer counts as left out.
+    pub(super) fn retry(&self, name: &[u8]) {
+        self.state().left_out.retain(|_, (hashes, names)| {
+            let had_it = hashes.remove(&hashes.hasher().hash_one(name));
+            names.retain(|one| !had_it || *one != example(name));
+            !had_it || !hashes.is_empty()
+        });
     }
 
     pub(super) fn set_lag(&self, server: &str, lag: Lag) {

@@ -216,8 +216,7 @@ fn write_report(load: &Load, plan: &Plan, out: &mut String) -> std::fmt::Result 
     writeln!(
         out,
         "\nThe plan uses 95 % of the memory, and half of each core and of the network. It does not cover\n\
-         traffic that is concentrated on a few keys: one core executes all writes of a key. docs/tasks/size.md\n\
-         lists the assumptions."
+         hot keys: one core executes all writes of a key. docs/tasks/size.md lists the assumptions."
     )
 }
 

@@ -26,9 +26,9 @@ const IDLE_MS_MAX: u64 = 10_000;
 /// Trees that take less together are all read quickly.
 const LARGE_BYTES: usize = 256 << 10;
 
-/// Names a long read of one cache.
+/// Names a long read of one cache. It is never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LongReadId(u64);
+pub struct LongReadId(pub u64);
 
 /// What a step of reading has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -273,7 +273,10 @@ impl Cache {
         now: Time,
         visit: &mut dyn FnMut(Element<'_>) -> bool,
     ) -> Progress {
-        let Some(index) = self.long_reads.all.iter().position(|one| one.id == id) else {
+        let is_meant = |one: &LongRead| {
+            one.id == id && (one.key.0, &*one.key.1) == (key.database(), key.bytes())
+        };
+        let Some(index) = self.long_reads.all.iter().position(is_meant) else {
             return Progress::GivenUp;
         };
         let mut long_read = self.long_reads.all.swap_remove(index);

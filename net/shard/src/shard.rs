@@ -65,6 +65,7 @@ pub struct Shard {
     pub(crate) memcached_counts: MemcachedCounts,
     pub(crate) expired_fields: u64,
     pub(crate) changes_count: u64,
+    pub(crate) swaps_count: u32,
     /// When the pause began.
     writes_paused_since: Time,
     index: ShardIndex,
@@ -136,6 +137,7 @@ impl Shard {
             memcached_counts: MemcachedCounts::default(),
             expired_fields: 0,
             changes_count: 0,
+            swaps_count: 0,
             writes_paused_since: Time(0),
             index,
             value_bytes_max,

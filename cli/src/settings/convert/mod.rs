@@ -41,8 +41,8 @@ impl Verdict {
 pub(crate) fn run(path: &Path) -> Result<Ending, Box<dyn std::error::Error>> {
     let mut translation = Translation::of(&file::read_text(path)?)
         .ok_or_else(|| SettingsError::NotConvertible(path.into()))?;
-    if let Err(error) = toml::from_str::<Settings>(&translation.text(true))?.resolve() {
-        let error = error.to_string().replace(char::is_control, " ");
+    if let Some(error) = start_error(&toml::from_str(&translation.text(true))?) {
+        let error = error.replace(char::is_control, " ");
         translation.push(
             "the whole file",
             Verdict::Check(format!("it would not start here: {error}")),
@@ -57,6 +57,23 @@ pub(crate) fn run(path: &Path) -> Result<Ending, Box<dyn std::error::Error>> {
         }
     }
     Ok(ending)
+}
+
+fn start_error(settings: &Settings) -> Option<String> {
+    let files = [
+        &settings.aclfile,
+        &settings.tls_cert_file,
+        &settings.tls_key_file,
+        &settings.tls_ca_cert_file,
+    ];
+    match files
+        .into_iter()
+        .flatten()
+        .find(|file| matches!(file.try_exists(), Ok(false)))
+    {
+        Some(file) => Some(format!("{} does not exist", file.display())),
+        None => settings.resolve().err().map(|error| error.to_string()),
+    }
 }
 
 impl Translation {

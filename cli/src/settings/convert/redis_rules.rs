@@ -155,6 +155,7 @@ pub(super) fn judge_for_sentinel(name: &str, values: &[&str]) -> Option<Verdict>
     Some(match (name, values) {
         ("port" | "tls-port", ["0"]) => Verdict::NotNeeded("it is off"),
         ("port" | "tls-port", [port]) => Verdict::set("sentinel_port", port),
+        ("bind", _) => Verdict::Check("the Sentinel port listens on the node's addresses".into()),
         ("requirepass", [""]) => Verdict::set("open_sentinel", "true"),
         ("user", ["default", "on", "nopass", ..]) => Verdict::NotNeeded("this is the default"),
         ("requirepass" | "user" | "aclfile", _) => Verdict::Check(

@@ -312,9 +312,11 @@ def an_unchanged_server_writes_none_and_its_last_stays_young(context):
     options = {"snapshot_dir": tempfile.mkdtemp(), "snapshot_every": 1, "snapshot_max_age": 4}
     file = pathlib.Path(options["snapshot_dir"], "cache.snapshot")
     with crashing(context, **options) as server, loaded(server.port) as link:
-        for change in ("SET", "key", 1), ("SWAPDB", 0, 1):
+        for change in ("SET", "key", 1, "EX", 7), ("MCTOUCH", "key", "mg", "T900"), ("SWAPDB", 0, 1):
+            before = file.exists() and file.stat().st_mtime_ns
             link.ok(*change)
             time.sleep(3)
+            require(file.stat().st_mtime_ns != before, f"{change} is not saved")
         written = file.stat().st_mtime_ns
         time.sleep(5)
         equal(file.stat().st_mtime_ns, written, "the time of the file")

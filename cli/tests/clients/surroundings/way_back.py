@@ -12,7 +12,7 @@ from cluster import Cluster
 from data_types.commands import Commands
 from data_types.more_commands import MoreCommands
 from harness import Server, Skip, free_port, require, wait_until
-from keeping.data import adding, fill, frames, require_same, send_all, state
+from keeping.data import LIBRARY, adding, fill, frames, require_same, send_all, state
 from keeping.migration import ONCE, following, is_following, peer, switch, tool
 from redis_py import equal
 from resp import Connection
@@ -103,12 +103,16 @@ def a_cluster_that_comes_back_empty_empties_no_target(context):
         require(follower.wait(70) == 3 and target.link.ok("DBSIZE") == 100, follower.log_tail())
 
 
-def require_backup(context, port, has_databases):
-    folder = tempfile.mkdtemp()
+def fill_and_back_up(context, port, has_databases):
     with Connection(port, 60) as link:
         fill(link, 2_000, has_databases=has_databases)
         add_large_keys(link)
         require("fulmar export" in str(link.call("PSYNC", "?", -1)), "a replica of Redis is not told of the tool")
+    require_backup(context, port)
+
+
+def require_backup(context, port):
+    folder = tempfile.mkdtemp()
     done = subprocess.run(["redis-cli", "-p", str(port), "--rdb", f"{folder}/dump.rdb"], capture_output=True, timeout=60, check=False)
     equal(done.returncode, 0, done.stderr)
     with context.serve() as restored:
@@ -123,14 +127,15 @@ def require_backup(context, port, has_databases):
 @check(timeout=60, **ONCE)
 def redis_cli_backs_up_a_server(context):
     with context.serve() as server:
-        require_backup(context, server.port, has_databases=True)
+        fill_and_back_up(context, server.port, has_databases=True)
 
 
 @check(timeout=100, **ONCE)
 def redis_cli_backs_up_a_cluster_at_any_node(context):
     for layout in ("spread", "whole"):
         with Cluster(context, 3, layout=layout) as cluster:
-            require_backup(context, next(node for node in cluster.nodes if node is not cluster.owner_of("a")).port, layout == "whole")
+            fill_and_back_up(context, next(node for node in cluster.nodes if node is not cluster.owner_of("a")).port, layout == "whole")
+            subprocess.run(["redis-cli", "--cluster", "backup", cluster.nodes[0].map_address, tempfile.mkdtemp()], capture_output=True, timeout=60, check=True)
 
 
 @check(timeout=30, shards=(2,), dispatch=("borrow",))
@@ -141,3 +146,38 @@ def no_key_is_removed_during_a_pause(context):
         equal((link.ok("GET", "read"), link.ok("DBSIZE")), (None, 2), "a read, and the count")
         link.ok("CLIENT", "UNPAUSE")
         wait_until(lambda: link.ok("DBSIZE") == 0, 10, "they are removed")
+
+
+@check(timeout=60, **ONCE)
+def redis_cli_backs_up_the_large_keys_of_a_full_server(context):
+    with context.serve(max_memory="48MiB", eviction="noeviction") as server, Connection(server.port, 60) as link:
+        send_all(link, [*adding("hash", "hash", range(7_000), 1_500), *adding("zset", "zset", range(7_000), 1_500), ("HEXPIRE", "hash", 999, "FIELDS", 1, 1)])
+        link.ok("FUNCTION", "LOAD", LIBRARY)
+        require(frames(link, (("SET", number, os.urandom(8_000)) for number in range(5_000)))[-1].startswith(b"-OOM"), "it is not full")
+        require_backup(context, server.port)
+
+
+@check(timeout=100, **ONCE)
+def a_backup_that_would_be_wrong_is_broken_off(context):
+    for layout in ("spread", "whole"):
+        with Cluster(context, 2, replicas=0, layout=layout) as cluster, cluster.nodes[0].connect(60) as link:
+            send_all(link, (("SET", number, "x" * 8_000) for number in range(5_000)))
+            with subprocess.Popen(["redis-cli", "-p", str(cluster.nodes[0].port), "--rdb", "-"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as backup:
+                backup.stdout.read(100_000)
+                _ = cluster.nodes[1].kill() if layout == "spread" else link.ok("SWAPDB", 0, 1)
+                backup.communicate(timeout=25)
+            require(backup.returncode and cluster.nodes[0].log_lines("a backup is given up"), f"in {layout} it counts as complete")
+
+
+@check(timeout=60, **ONCE)
+def the_target_is_repaired_and_expiry_is_no_write(context):
+    with context.serve() as server, Connection(server.port) as link, context.serve_newer_referee() as target, Connection(target.port) as other:
+        fill(link, 10, large=10)
+        follower = exporting(context, server.port, target.port)
+        wait_until(lambda: is_following(follower), 15, "it follows")
+        for harm in ("CLIENT", "KILL", "TYPE", "normal"), ("FLUSHALL",):
+            other.ok(*harm)
+            time.sleep(2)
+        send_all(link, [("FUNCTION", "DELETE", "kept"), *(one for at in range(100, 30_000, 50) for one in (("HSET", "h", at, 1), ("HPEXPIRE", "h", at, "FIELDS", 1, at)))])
+        require("safe to switch" in (report := switch(follower)), report)
+        equal((other.ok("DBSIZE"), other.ok("FUNCTION", "LIST")), (link.ok("DBSIZE"), []), "the target's keys and libraries")

@@ -11,9 +11,11 @@ pub const NO_REDIS_REPLICAS: CommandError = CommandError::Other(
     "Fulmar can't be the primary of a Redis replica; use `fulmar export --to URL --follow`",
 );
 
-/// What a backup has.
+/// What a client has asked for by REPLCONF.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Backup {
+    /// No backup so far. It may be a replica.
+    Nothing,
     /// Keys and function libraries.
     All,
     /// Only the libraries.
@@ -28,7 +30,7 @@ const SYNCS: Flags = Flags::ADMIN
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("replconf", -1), Group::Server, OPERATOR.and(Flags::ALLOW_BUSY), options)
-        .syntax("[option value]...")
+        .syntax("[CAPA name] [RDB-ONLY 1] [RDB-FILTER-ONLY FUNCTIONS]")
         .docs("3.0.0", "O(1)", "Announce a backup, as redis-cli --rdb does"),
     job(("sync", 1), Group::Server, SYNCS)
         .docs("1.0.0", "O(all keys)", "Send that backup as an RDB file, and close the connection"),
@@ -41,7 +43,7 @@ fn options<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
     let mut backup = None;
     for pair in args[1..].chunks(2) {
         backup = backup.max(match pair {
-            [name, _] if is(name, b"CAPA") => None,
+            [name, _] if is(name, b"CAPA") => Some(Backup::Nothing),
             [name, b"1"] if is(name, b"RDB-ONLY") => Some(Backup::All),
             [name, kind] if is(name, b"RDB-FILTER-ONLY") && is(kind, b"FUNCTIONS") => {
                 Some(Backup::Functions)

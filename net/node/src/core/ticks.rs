@@ -28,7 +28,13 @@ impl<B: Backend> Core<'_, B> {
         self.tick_waits();
         self.tick_flash();
         if self.index == 0 {
-            self.process.snapshots.tick(&self.dispatcher);
+            let version = || super::snapshots::version::data_version(&self.dispatcher);
+            self.process.snapshots.tick(
+                &self.process.budget,
+                &self.process.host,
+                self.dispatcher.now(),
+                version,
+            );
             self.process.snapshots.retry_mark(&*self.process.host);
             let unix_ms = self.dispatcher.now().unix_ms;
             lock(&self.process.history).tick(unix_ms, || totals(self.process, unix_ms));

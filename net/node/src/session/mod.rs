@@ -243,7 +243,10 @@ impl Session {
             registration,
             ..
         } = self.listed()?;
-        let waits = state.is_subscriber() || state.is_monitor || registration.is_blocked();
+        let waits = state.is_subscriber()
+            || state.is_monitor
+            || registration.is_blocked()
+            || state.backup > Some(fulmar_commands::server::Backup::Nothing);
         (!waits).then(|| registration.last_active())
     }
 

@@ -31,7 +31,6 @@ pub(crate) use self::found::Found;
 use self::load::Load;
 use self::stats::Persistence;
 use crate::config::snapshots::SnapshotConfig;
-use crate::dispatch::Dispatcher;
 use crate::host::Host;
 use crate::locks::lock;
 
@@ -243,13 +242,19 @@ impl Snapshots {
             .set(budget.limit() / SWEEP_MEMORY_DIVISOR + backlog_bytes);
     }
 
-    /// To be called at each tick of the first core.
-    pub(crate) fn tick(&self, dispatcher: &Dispatcher<'_>) {
+    /// To be called at each tick of the first core. `version` changes with the node's data.
+    pub(crate) fn tick(
+        &self,
+        budget: &Budget,
+        host: &Arc<dyn Host>,
+        now: Now,
+        version: impl FnOnce() -> u64,
+    ) {
         let Some(config) = &self.config else {
             return;
         };
-        self.set_memory_aside(&dispatcher.process().budget);
-        let (now, mut state) = (dispatcher.now(), lock(&self.state));
+        self.set_memory_aside(budget);
+        let mut state = lock(&self.state);
         attempt::release_stalled(&mut state);
         let idle_ms = u128::from(now.time.0.saturating_sub(state.ended_at.0));
         let is_idle = state.attempt.is_none() && !state.is_file_current();
@@ -267,9 +272,9 @@ impl Snapshots {
         {
             // The statistics take this lock too.
             drop(state);
-            let version = unchanged::version(dispatcher);
+            let version = version();
             let state = &mut *lock(&self.state);
-            if !state.renews_file(version, config, dispatcher) {
+            if !state.renews_file(version, config, host, now) {
                 self.want(state);
             }
         }

@@ -1,18 +1,17 @@
 //! While nothing changes, a node writes no regular snapshots. It only notes on disk that its last one is still current.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, OnceLock};
+
+use fulmar_shard::Now;
 
 use super::State;
 use super::found::stored_id;
 use crate::config::snapshots::SnapshotConfig;
-use crate::dispatch::Dispatcher;
 use crate::host::Host;
-use crate::report::collect::node_stats;
 
 /// What a node knows of its last regular snapshot.
 pub(super) struct Unchanged {
-    /// The [`version`] of its data when that began.
+    /// The version of its data when that began.
     version: u64,
     /// A note that is being written: its time, and whether that has worked.
     note: Option<(u64, Arc<OnceLock<bool>>)>,
@@ -24,7 +23,8 @@ impl State {
         &mut self,
         version: u64,
         config: &SnapshotConfig,
-        dispatcher: &Dispatcher<'_>,
+        host: &Arc<dyn Host>,
+        now: Now,
     ) -> bool {
         let id = self.replaceable.filter(|_| self.failure.is_none());
         let last = self.unchanged.replace(Unchanged {
@@ -37,16 +37,16 @@ impl State {
         else {
             return false;
         };
-        let (host, config) = (&dispatcher.process().host, config.clone());
+        let config = config.clone();
         let (unix_ms, outcome) = (
-            dispatcher.now().unix_ms.max(0).cast_unsigned(),
+            now.unix_ms.max(0).cast_unsigned(),
             Arc::new(OnceLock::new()),
         );
         self.unchanged = Some(Unchanged {
             version,
             note: Some((unix_ms, Arc::clone(&outcome))),
         });
-        self.ended_at = dispatcher.now().time;
+        self.ended_at = now.time;
         let own_host = Arc::clone(host);
         let write = move || {
             let note = format!("{id:016x} {unix_ms}\n");
@@ -84,32 +84,4 @@ pub(super) fn current_until(config: &SnapshotConfig, id: u64, host: &dyn Host) -
         .trim_end()
         .parse()
         .ok()
-}
-
-/// A number that changes with all that a snapshot must have. Expired and evicted keys do no harm in an old one.
-pub(super) fn version(dispatcher: &Dispatcher<'_>) -> u64 {
-    let (stats, mut hasher) = (node_stats(dispatcher.process()), DefaultHasher::new());
-    let replication = &stats.shards.replication;
-    (
-        stats.shards.changes_count,
-        replication.led_writes,
-        replication.followed_writes,
-    )
-        .hash(&mut hasher);
-    dispatcher
-        .view()
-        .map(|view| {
-            (
-                view.topology().epoch().0,
-                view.topology().branch().is_some(),
-            )
-        })
-        .hash(&mut hasher);
-    dispatcher.scripts.library_summary().hash(&mut hasher);
-    // A snapshot points into the flash file.
-    stats
-        .flash
-        .map(|(_, disk)| disk.written_bytes)
-        .hash(&mut hasher);
-    hasher.finish()
 }

@@ -390,7 +390,7 @@ fn info_tells_what_is_served_and_heard() {
     let info = rig.ask(client, "INFO server replication cluster");
     for field in [
         "redis_mode:cluster\r\n",
-        "role:master\r\nconnected_slaves:1\r\nslave0:ip=10.0.0.3,port=7031,state=sync,ranges=3,",
+        "role:master\r\nconnected_slaves:0\r\nslave0:ip=10.0.0.3,port=7031,state=sync,ranges=3,",
         "# Cluster\r\ncluster_enabled:1\r\ncluster_id:00000000000000c1\r\n",
         "cluster_node_id:0000000000000001\r\n",
         "cluster_epoch:7\r\ncluster_layout:spread\r\ncluster_ready:1\r\ncluster_provisional:0\r\n",
@@ -436,9 +436,9 @@ fn info_tells_what_a_failover_would_lose() {
     };
     let info = render_info(&[b"replication", b"cluster"], &report);
     for field in [
-        "connected_slaves:2\r\nslave0:ip=10.0.0.2,port=7021,state=sync,ranges=5,incomplete=1,",
-        "lag_entries=2,lag_bytes=200,lag_ms=6\r\nslave1:ip=10.0.0.3,port=7031,state=online,",
-        "lag_entries=7,lag_bytes=700,lag_ms=21\r\nreplication_lag_entries:9\r\n",
+        "connected_slaves:0\r\nslave0:ip=10.0.0.2,port=7021,state=sync,ranges=5,incomplete=1,",
+        "lag_entries=2,lag_bytes=200,lag_ms=6,offset=0,lag=0\r\nslave1:ip=10.0.0.3,port=7031,state=online,",
+        "lag_entries=7,lag_bytes=700,lag_ms=21,offset=0,lag=0\r\nmaster_repl_offset:1\r\nreplication_lag_entries:9\r\n",
         "replication_lag_bytes:900\r\nreplication_lag_ms:21\r\n",
         "replication_divergent_keys:4\r\n",
         "cluster_forwards_sent:11\r\n",

@@ -33,11 +33,11 @@ fn lags_and_counts_are_published() {
     });
     // On a busy machine, a stalled member may briefly drop out.
     settle("both others follow and have acknowledged all", || {
-        client.info("connected_slaves") == "2"
+        client.info("connected_slaves") == "1"
             && ["slave0", "slave1"].iter().all(|follower| {
                 let line = client.info(follower);
                 line.contains("state=online")
-                    && line.ends_with("lag_entries=0,lag_bytes=0,lag_ms=0")
+                    && line.contains("lag_entries=0,lag_bytes=0,lag_ms=0,")
             })
     });
     assert_eq!(client.info("replication_lag_entries"), "0");

@@ -290,6 +290,7 @@ impl Shard {
                 .attributes(&ItemRecord::of(&item).encode_attributes(now.time));
             effect = Effect::Edited(before, &edits);
         }
+        self.changes_count += u64::from(event.is_some());
         let cause = event.map_or(Cause::Annotation, |_| Cause::Command(event));
         self.emit(|| Change::Key(key, cause, effect), now);
         Ok(())
@@ -301,6 +302,7 @@ impl Shard {
         if one != two {
             self.undo_log.give_up();
             self.changes_count += 1;
+            self.swaps_count = self.swaps_count.wrapping_add(1);
             if let Some(replica) = &mut self.replica {
                 replica.log(Change::Swap([one, two]), &mut self.cache, now);
             }

@@ -249,6 +249,11 @@ impl<'s, 'k> Entry<'s, 'k> {
         })
     }
 
+    /// How often this node has executed SWAPDB.
+    pub fn swaps_count(&self) -> u32 {
+        self.shard.swaps_count
+    }
+
     /// The first database behind its own that has keys in its range.
     pub fn next_database_of_range(&self) -> Option<u8> {
         let has_keys = |&number: &u8| {

@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use fulmar_engine::{Database, Direction, Element, LongReadId, Progress};
+use fulmar_engine::{Database, Direction, Element, Key, LongReadId, Progress};
 
 use super::Keyspace;
-use crate::{Charge, Now, Purpose, ShardSet, Steps, ValueSink};
+use crate::{Charge, Now, Purpose, Shard, ShardSet, Steps, ValueSink};
 
 /// A step ends after about this many bytes of elements, each of which counts this much more.
 const STEP_BYTES: usize = 256 << 10;
@@ -42,16 +42,54 @@ impl LongRead {
         reply: &mut dyn ValueSink,
     ) -> Progress {
         let (shard, key) = shards.locate(&self.key.1);
-        let (key, mut bytes) = (key.in_database(self.key.0), 0);
-        (shard.cache).long_read_step((&key, self.long_read), now.time, &mut |element| {
-            (self.write)(element, reply);
-            bytes += ELEMENT_COST_BYTES + element.bytes_count();
-            bytes < STEP_BYTES
-        })
+        shard.long_read_step(
+            &key.in_database(self.key.0),
+            self.long_read,
+            now,
+            &mut |element| (self.write)(element, reply),
+        )
+    }
+}
+
+impl Shard {
+    fn long_read_step(
+        &mut self,
+        key: &Key<'_>,
+        id: LongReadId,
+        now: Now,
+        visit: &mut dyn FnMut(Element<'_>),
+    ) -> Progress {
+        let mut bytes = 0;
+        self.cache
+            .long_read_step((key, id), now.time, &mut |element| {
+                visit(element);
+                bytes += ELEMENT_COST_BYTES + element.bytes_count();
+                bytes < STEP_BYTES
+            })
     }
 }
 
 impl Keyspace<'_> {
+    /// Begins a read of all `len` elements of a collection that is not packed, for later commands to continue. Returns its id.
+    pub fn begin_read(&mut self, key: &[u8], len: usize) -> u64 {
+        let (shard, key) = self.shards.locate(key);
+        shard
+            .cache
+            .long_read_begin(&key, (0..len, Direction::Forward), self.now.time)
+            .0
+    }
+
+    /// Visits the next elements of such a read.
+    pub fn continue_read(
+        &mut self,
+        key: &[u8],
+        id: u64,
+        visit: &mut dyn FnMut(Element<'_>),
+    ) -> Progress {
+        let (shard, key) = self.shards.locate(key);
+        shard.long_read_step(&key, LongReadId(id), self.now, visit)
+    }
+
     /// Lets `write` make the command's reply later, from these elements of a collection that is not packed.
     /// The command must be one that [may take steps](Self::may_take_steps). `bytes` is about the reply's length.
     pub fn read_later(

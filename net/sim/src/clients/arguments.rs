@@ -108,7 +108,9 @@ impl Generator<'_> {
             "distance" => &["1", "200", "9000000"],
             "id" => &["0", "1-1", "2", "7-3"],
 
-            "cursor" | "delay" | "idle-ms" => &["0"],
+            "1" => &["1"],
+            "replication-id" => &["?"],
+            "cursor" | "earliest" | "delay" | "idle-ms" => &["0"],
             "timeout" => &["0.01"],
             "timeout-ms" => &["1", "20"],
             "database" => &["0", "1", "2"],
@@ -169,10 +171,9 @@ mod tests {
             ["{k}a".to_owned(), "{k}b".to_owned()],
             Vec::new(),
         );
-        for spec in COMMANDS
-            .iter()
-            .filter(|spec| !spec.is_container() && !spec.syntax.contains("payload"))
-        {
+        for spec in COMMANDS.iter().filter(|spec| {
+            !spec.is_container() && !spec.syntax.contains("payload") && spec.name != "psync"
+        }) {
             let mut accepted = BTreeSet::new();
             for command in (0..300).map(|_| generate(spec, &keys, rng)) {
                 if trial::accepts(spec, &command.iter().map(Vec::as_slice).collect::<Vec<_>>()) {

@@ -133,16 +133,22 @@ pub(super) fn encode_in_steps(collection: &Collection<'_>) -> (usize, ElementWri
 
 /// The start of a payload, and what appends an element to it.
 fn begin(collection: &Collection<'_>) -> (Vec<u8>, impl Fn(Element<'_>, &mut Vec<u8>) + use<>) {
-    let (kind, mut earliest) = (collection.kind(), FieldDeadline::NEVER);
-    if collection.earliest().is_set() {
-        collection.for_each(|field| earliest = earliest.min(field.deadline));
-    }
+    let (kind, earliest) = (collection.kind(), earliest_in(collection));
     (head_of(collection, earliest), move |element, out| {
         write_element(element, kind, earliest, out);
     })
 }
 
-fn head_of(collection: &Collection<'_>, earliest: FieldDeadline) -> Vec<u8> {
+/// The deadline that a payload's others are relative to.
+pub(super) fn earliest_in(collection: &Collection<'_>) -> FieldDeadline {
+    let mut earliest = FieldDeadline::NEVER;
+    if collection.earliest().is_set() {
+        collection.for_each(|field| earliest = earliest.min(field.deadline));
+    }
+    earliest
+}
+
+pub(super) fn head_of(collection: &Collection<'_>, earliest: FieldDeadline) -> Vec<u8> {
     let mut out = Vec::with_capacity(512);
     out.push(match collection.kind() {
         CollectionType::Hash if earliest.is_set() => TIMED_HASH,
@@ -157,7 +163,7 @@ fn head_of(collection: &Collection<'_>, earliest: FieldDeadline) -> Vec<u8> {
     out
 }
 
-fn write_element(
+pub(super) fn write_element(
     element: Element<'_>,
     kind: CollectionType,
     earliest: FieldDeadline,

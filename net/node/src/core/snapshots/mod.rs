@@ -2,6 +2,7 @@
 
 mod loading;
 mod saving;
+pub(super) mod version;
 pub(crate) mod work;
 
 use self::work::Pace;

@@ -1,14 +1,18 @@
 //! SYNC, as `redis-cli --rdb` sends it: an RDB file with the keys of all nodes, which is sent while they are read.
 //!
 //! Each key is whole, but they are not of one moment. A range begins again when its primary changes, without repeating a key.
+//! A file can't have an error, so a backup that would be wrong ends early, and the log says why.
+
+use std::sync::Arc;
 
 use fulmar_cluster::{Epoch, FormatLevel, Range, Time};
-use fulmar_commands::rdb::{Dialect, Entry, Writer};
+use fulmar_commands::rdb::{Dialect, Entry, Writer, Written};
 use fulmar_commands::server::{Backup, NO_REDIS_REPLICAS};
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::{Token, next_token};
 
+use crate::cluster::map::view::ClusterView;
 use crate::cluster::view::Owner;
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::Reply;
@@ -18,6 +22,7 @@ use crate::wire::form::ReplyForm;
 
 pub(super) const ID: CommandId = CommandId::named("sync");
 const DUMP: CommandId = CommandId::named("dump");
+const DUMP_PART: CommandId = CommandId::named("cluster|dumppart");
 
 /// It gives up after so long without progress, and pauses for so long after a step has failed.
 const PATIENCE_MS: u64 = 30_000;
@@ -38,11 +43,18 @@ struct Transfer {
     /// The keys of the last step that need a DUMP of their own, and their database.
     large: Vec<Entry>,
     database: i32,
+    /// The arguments for the next part of the last of them, if its DUMP has found no memory.
+    next_part: Option<[i64; 2]>,
+    /// The cluster at the start.
+    first_view: Option<Arc<ClusterView>>,
+    /// As the primary of this term has told it.
+    swaps_count: Option<i64>,
     part: Option<usize>,
     answer: Option<Reply>,
     failure: String,
     not_before: Time,
-    deadline: Time,
+    /// `None` after progress, so that waiting for the client does not count.
+    deadline: Option<Time>,
     flagged_count: i64,
 }
 
@@ -51,7 +63,12 @@ pub(super) fn begin(
     client: &Client,
     context: &mut Context<'_, '_>,
 ) -> Attempt<Box<dyn Job>> {
-    let wanted = client.state.backup.ok_or(NO_REDIS_REPLICAS)?;
+    let wanted = match client.state.backup {
+        // `redis-cli --cluster backup` announces nothing.
+        None if client.state.is_cluster_client => Backup::All,
+        None | Some(Backup::Nothing) => return Err(NO_REDIS_REPLICAS.into()),
+        Some(wanted) => wanted,
+    };
     let (dispatcher, view) = (&*context.dispatcher, context.dispatcher.view());
     if dispatcher.nodes().is_some() && view.is_none_or(|view| view.cluster.status().is_provisional)
     {
@@ -83,11 +100,14 @@ pub(super) fn begin(
         next: Some((0, 0)),
         large: Vec::new(),
         database: 0,
+        next_part: None,
+        first_view: view.map(|view| Arc::clone(&view.cluster)),
+        swaps_count: None,
         part: None,
         answer: None,
         failure: String::new(),
         not_before: Time(0),
-        deadline: context.now().plus_ms(PATIENCE_MS),
+        deadline: None,
         flagged_count: 0,
     }))
 }
@@ -101,15 +121,16 @@ impl Job for Transfer {
     ) -> Attempt {
         if self.part.is_some() || context.output.is_full() {
             return Err(Event::Reply.into());
-        }
-        let now = context.now();
-        if self.send(context.output.writer()) {
-            self.deadline = now.plus_ms(PATIENCE_MS);
+        } else if self.send(context.output.writer()) {
+            self.deadline = None;
             return Err(Event::Step.into());
         }
+        let now = context.now();
+        let deadline = *self
+            .deadline
+            .get_or_insert_with(|| now.plus_ms(PATIENCE_MS));
         match self.ranges.last() {
-            // A file can't have an error, so the client sees only that it ends early.
-            _ if now >= self.deadline || context.dispatcher.process().is_stopping() => {
+            _ if now >= deadline || context.dispatcher.process().is_stopping() => {
                 tracing::warn!(client = %client.state.address, cause = self.failure, "a backup is given up");
             }
             Some(_) if now < self.not_before => return Err(Event::Tick.into()),
@@ -180,16 +201,39 @@ impl Transfer {
             Some(view) => (view.owner(range), view.topology().copies(range).term),
             None => (Owner::Own, Epoch(0)),
         };
-        if std::mem::replace(&mut self.term, term) != term {
+        let is_new_term = std::mem::replace(&mut self.term, term) != term;
+        if self.is_lost(range, context) || is_new_term && self.is_within_key() {
+            self.give_up("keys were lost with their node, or moved while they were read");
+            return Ok(());
+        } else if is_new_term {
             (self.next, self.large, self.answer) = (Some((0, 0)), Vec::new(), None);
+            (self.next_part, self.swaps_count) = (None, None);
         }
         if let Some(answer) = self.answer.take() {
-            match self.take(&answer) {
-                Some(()) => self.deadline = context.now().plus_ms(PATIENCE_MS),
-                None => self.not_before = context.now().plus_ms(RETRY_MS),
+            let deadline = self.deadline.take();
+            if self.take(&answer, deadline).is_none() {
+                // A part can't be asked for again.
+                self.deadline = if self.is_within_key() {
+                    Some(Time(0))
+                } else {
+                    deadline
+                };
+                self.not_before = context.now().plus_ms(RETRY_MS);
+                self.next_part = None;
             }
         } else if let Some(key) = self.large.last().map(|entry| entry.key.clone()) {
-            self.ask(owner, (DUMP, &[b"DUMP", &key]), client, context)?;
+            match self
+                .next_part
+                .map(|both| both.map(|number| number.to_string().into_bytes()))
+            {
+                Some([id, earliest]) => self.ask(
+                    owner,
+                    (DUMP_PART, &[b"CLUSTER", b"DUMPPART", &key, &id, &earliest]),
+                    client,
+                    context,
+                )?,
+                None => self.ask(owner, (DUMP, &[b"DUMP", &key]), client, context)?,
+            }
         } else if let Some((database, cursor)) = self.next {
             self.database = database;
             let cursor = cursor.to_string();
@@ -201,6 +245,26 @@ impl Transfer {
             self.next = Some((0, 0));
         }
         Ok(())
+    }
+
+    fn give_up(&mut self, cause: &str) {
+        (self.failure, self.deadline) = (cause.into(), Some(Time(0)));
+    }
+
+    fn is_within_key(&self) -> bool {
+        self.next_part.is_some_and(|[id, _]| id != 0)
+    }
+
+    /// Whether a range has failed over to a node that had no copy at the start.
+    fn is_lost(&self, range: Range, context: &Context<'_, '_>) -> bool {
+        self.first_view
+            .as_ref()
+            .zip(context.dispatcher.view())
+            .is_some_and(|(first, view)| {
+                let (first, primary) = (first.topology(), view.topology().copies(range).primary);
+                view.last_break(range) > first.epoch()
+                    && !first.copies(range).replicas.contains(&primary)
+            })
     }
 
     fn ask(
@@ -222,14 +286,24 @@ impl Transfer {
         Ok(())
     }
 
-    /// `None` if it has to be asked for again.
-    fn take(&mut self, answer: &Reply) -> Option<()> {
+    /// `None` if it has to be asked for again. `deadline` stays unless there is progress.
+    fn take(&mut self, answer: &Reply, deadline: Option<Time>) -> Option<()> {
         let Reply::Bytes(bytes) = answer else {
             "a node does not answer".clone_into(&mut self.failure);
             return None;
         };
         let mut rest = &bytes[..];
         match next_token(&mut rest)? {
+            Token::Array(_) if self.next_part.is_some() => self.take_part(rest),
+            Token::Error(text)
+                if text.starts_with(b"OOM")
+                    && !self.large.is_empty()
+                    && self.next_part.is_none() =>
+            {
+                self.next_part = Some([0, 0]);
+                self.deadline = deadline;
+                Some(())
+            }
             Token::Array(_) => self.take_step(rest),
             Token::Bulk(payload) => self
                 .writer
@@ -242,25 +316,55 @@ impl Transfer {
                 None
             }
             // It was deleted meanwhile.
-            _ => self.large.pop().map(drop),
+            _ => {
+                self.next_part = None;
+                self.large.pop().map(drop)
+            }
         }
     }
 
+    fn take_part(&mut self, mut rest: &[u8]) -> Option<()> {
+        let [
+            Some(Token::Integer(id)),
+            Some(Token::Integer(earliest)),
+            Some(Token::Bulk(bytes)),
+        ] = tokens(&mut rest)
+        else {
+            return None;
+        };
+        let is_wanted = if self.is_within_key() {
+            self.writer.write(bytes).is_ok()
+        } else {
+            let (&form, content) = bytes.split_first()?;
+            self.writer
+                .add_content(self.large.last()?, form, content)
+                .ok()?
+                != Written::Before
+        };
+        self.next_part = (is_wanted && id != 0).then_some([id, earliest]);
+        self.large.pop_if(|_| self.next_part.is_none());
+        Some(())
+    }
+
     fn take_step(&mut self, mut rest: &[u8]) -> Option<()> {
-        let mut three = || [(); 3].map(|()| next_token(&mut rest));
         let [
             Some(Token::Integer(cursor)),
             Some(Token::Integer(database)),
             Some(Token::Integer(flagged_count)),
-        ] = three()
+            Some(Token::Integer(swaps_count)),
+        ] = tokens(&mut rest)
         else {
             return None;
         };
+        if *self.swaps_count.get_or_insert(swaps_count) != swaps_count {
+            self.give_up("databases were swapped meanwhile");
+            return Some(());
+        }
         while let [
             Some(Token::Bulk(key)),
             Some(Token::Integer(deadline)),
             Some(value),
-        ] = three()
+        ] = tokens(&mut rest)
         {
             let entry = Entry {
                 database: self.database.try_into().ok()?,
@@ -281,4 +385,8 @@ impl Transfer {
         };
         Some(())
     }
+}
+
+fn tokens<'b, const N: usize>(rest: &mut &'b [u8]) -> [Option<Token<'b>>; N] {
+    [(); N].map(|()| next_token(rest))
 }

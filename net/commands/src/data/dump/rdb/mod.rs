@@ -16,7 +16,7 @@ use std::io;
 
 pub use self::commands::{as_commands, needs_commands};
 pub use self::reader::{read, read_libraries, read_payload};
-pub use self::values::{is_stream, is_string};
+pub use self::values::{is_stream, is_string, is_timed_hash};
 pub use self::writer::{Dialect, Writer, Written};
 
 const IDLE_TIME: u8 = 248;

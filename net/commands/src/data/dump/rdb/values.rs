@@ -41,6 +41,11 @@ pub fn is_string(payload: &[u8]) -> bool {
     payload.first() == Some(&STRING)
 }
 
+/// The same for a hash with fields that expire.
+pub fn is_timed_hash(payload: &[u8]) -> bool {
+    payload.first() == Some(&TIMED_HASH)
+}
+
 fn emit<E>(mut payload: Vec<u8>, rest: &[u8], take: Take<'_, E>) -> Result<(), E> {
     payload.extend_from_slice(rest);
     payload.extend(seal([&payload[..]].into_iter()));

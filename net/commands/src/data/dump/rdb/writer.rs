@@ -72,7 +72,11 @@ impl<W: Write> Writer<W> {
         Ok(writer)
     }
 
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+    /// Appends bytes, such as the further parts of a value.
+    ///
+    /// # Errors
+    /// Of the output.
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.checksum.update(bytes);
         self.out.write_all(bytes)
     }
@@ -83,6 +87,14 @@ impl<W: Write> Writer<W> {
     /// Of the output, or the payload is not valid.
     pub fn add(&mut self, entry: &Entry, payload: &[u8]) -> io::Result<Written> {
         let (form, content) = open(payload, &mut crate::data::steps::AtOnce).map_err(invalid)?;
+        self.add_content(entry, form, content)
+    }
+
+    /// The same for an opened payload. Unless the dialect converts it, `content` may be only its first part.
+    ///
+    /// # Errors
+    /// Of the output, or the form is not known.
+    pub fn add_content(&mut self, entry: &Entry, form: u8, content: &[u8]) -> io::Result<Written> {
         if !self
             .written
             .insert(xxh3_128(&entry.key) ^ u128::from(entry.database))
