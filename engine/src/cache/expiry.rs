@@ -51,8 +51,6 @@ impl Cache {
         if self.slab.is_over() && may_shrink {
             self.continue_shrinking();
             if self.evacuation.is_some() && self.evacuate(work_max.min(EVACUATED_CHUNKS_MAX)) {
-                // If nothing may be evicted, only expiry can make the room.
-                self.expire_due(now, work_max);
                 return true;
             }
         }
@@ -62,25 +60,17 @@ impl Cache {
             | self.remove_flushed(work_max)
             | (self.sort(work_max)
                 || self.is_divided() && may_shrink && self.advance_shares(work_max));
-        match self.expire_due(now, work_max) {
-            true => has_more || self.has_dead_trees(),
-            false => has_more || self.next_deadline().is_some_and(|due| due <= now),
-        }
-    }
-
-    /// True if no more items are to be removed now.
-    fn expire_due(&mut self, now: Time, work_max: usize) -> bool {
         if self.is_expiry_paused() {
-            return true;
+            return has_more || self.has_dead_trees();
         }
         for _ in 0..work_max {
             match self.wheel.step(&mut self.slab, self.held_at.unwrap_or(now)) {
                 Step::Moved => {}
-                Step::Idle => return true,
+                Step::Idle => return has_more || self.has_dead_trees(),
                 Step::Expired(handle) => self.reclaim(handle),
             }
         }
-        false
+        has_more || self.next_deadline().is_some_and(|due| due <= now)
     }
 
     /// When `advance` next has something to do: at most 32 ms after the earliest deadline, and sometimes too

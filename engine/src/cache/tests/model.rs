@@ -462,7 +462,16 @@ impl Pair {
 
     /// Whether some keys are unevictable, or the cache is still sorting after a policy change.
     fn keeps_some(&self) -> bool {
-        self.cache.unsorted.is_some() || self.entries.values().any(|entry| !self.may_go(entry))
+        // An expired item stays for up to 32 ms.
+        let awaits_expiry = self.cache.eviction() == Eviction::Never
+            && self.cache.len() > self.entries.len()
+            && self
+                .cache
+                .next_deadline()
+                .is_some_and(|due| (self.now.0 + 1..=self.now.0 + 32).contains(&due.0));
+        awaits_expiry
+            || self.cache.unsorted.is_some()
+            || self.entries.values().any(|entry| !self.may_go(entry))
     }
 
     fn use_now(&mut self, key: u16) {

@@ -53,6 +53,11 @@ fn items_expire_while_a_cache_without_eviction_is_over_its_limit() {
     pair.run(Operation::Reserve(35_641));
     pair.run(Operation::Advance { ms, work_max: 0 });
     pair.run(Operation::Get(0));
+    pair.run(Operation::Advance {
+        ms: 32,
+        work_max: 100,
+    });
+    pair.run(Operation::Get(0));
     pair.finish();
 }
 
