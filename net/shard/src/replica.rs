@@ -62,7 +62,6 @@ pub(crate) struct Replica {
     pub(crate) held: Option<Box<HeldWrites>>,
     old_values: OldValues,
     held_changes: HeldChanges,
-    /// Spilled effects count like the changes that a follower holds.
     spilled: HeldChanges,
     budget: Option<Arc<Budget>>,
     recent_edits: RecentEdits,
@@ -231,7 +230,7 @@ impl Shard {
             held: None,
             old_values: OldValues::new(),
             held_changes: HeldChanges::default(),
-            spilled: HeldChanges::default(),
+            spilled: HeldChanges::spilled(),
             budget: self.budget.clone(),
             recent_edits: RecentEdits::default(),
             is_transaction: false,

@@ -243,9 +243,14 @@ impl Replication {
         self.log.spilled_bytes()
     }
 
-    /// Frees those that all followers have.
+    /// Frees those that all followers have. Amid a transaction they only hold them, and may need them again.
     pub fn free_spilled(&mut self) {
-        self.log.free_spilled(self.first_unacknowledged());
+        let first = self.first_unacknowledged();
+        self.log.free_spilled(if self.log.is_joined(first) {
+            self.log.oldest()
+        } else {
+            first
+        });
     }
 
     /// Notes that a command read the key with this hash. Does nothing unless others follow its range.

@@ -18,11 +18,20 @@ const BUFFERED_BYTES_MAX: usize = 64 << 20;
 /// One shard's part.
 #[derive(Default)]
 pub(crate) struct HeldChanges {
+    /// A primary's spilled effects have the same limit, but are counted apart.
+    is_spilled: bool,
     bytes: HeldBytes,
     charge: Option<Charge>,
 }
 
 impl HeldChanges {
+    pub(crate) fn spilled() -> Self {
+        Self {
+            is_spilled: true,
+            ..Self::default()
+        }
+    }
+
     /// Counts what is held now. False if that is too much.
     pub(crate) fn set(
         &mut self,
@@ -39,8 +48,7 @@ impl HeldChanges {
         charge.set(bytes.buffered);
         let (of_node, limit, has_room) = match budget {
             Some(budget) => (
-                budget
-                    .held_changes
+                budget.held_changes[usize::from(self.is_spilled)]
                     .fetch_add(more, Relaxed)
                     .wrapping_add(more),
                 budget.limit(),

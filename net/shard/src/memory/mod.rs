@@ -60,8 +60,8 @@ pub struct Budget {
     accounts: [AtomicUsize; Account::ALL.len()],
     /// What long commands, replies and messages take on their way, in buffers or in shards.
     in_transit: AtomicUsize,
-    /// What all shards hold back as followers.
-    held_changes: AtomicUsize,
+    /// What all shards hold back as followers, and what they have spilled as primaries.
+    held_changes: [AtomicUsize; 2],
     turn: Mutex<Turn>,
     clients: Mutex<ClientBytes>,
     /// When a connection was last seen that has waited too long.
@@ -101,7 +101,7 @@ impl Budget {
             is_deferring: AtomicBool::new(false),
             deferred: AtomicUsize::new(0),
             accounts: Default::default(),
-            held_changes: AtomicUsize::new(0),
+            held_changes: Default::default(),
             turn: Mutex::default(),
             clients: Mutex::default(),
             starving_at: AtomicU64::new(0),

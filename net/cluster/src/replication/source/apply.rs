@@ -349,7 +349,14 @@ impl Source {
                 self.missing.note_arrived(key, context.now);
             }
             let deadline = ttl_ms.map(|ms| context.now.plus_ms(ms));
-            let kind = match effect.changes.len() <= context.log.effect_bytes_max() {
+            // A large transaction must not push this node's own writes out of the log.
+            let logged_bytes = self
+                .held
+                .applied_from
+                .map_or(0, |from| context.log.head().0 - from.0);
+            let kind = match logged_bytes + effect.changes.len() as u64
+                <= context.log.effect_bytes_max() as u64
+            {
                 true => LogKind::Edited(key, effect, deadline),
                 false => LogKind::Changed(key),
             };

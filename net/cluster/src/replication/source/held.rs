@@ -12,7 +12,8 @@ use crate::replication::copies::Copies;
 use crate::replication::copy::State;
 use crate::replication::limits::HELD_RUN_BYTES;
 use crate::replication::{
-    EncodedRecency, Entry, EntryEncoder, EntryKind, EntrySink, HeldBytes, Store, decode_entry,
+    EncodedRecency, Entry, EntryEncoder, EntryKind, EntrySink, HeldBytes, LogOffset, Store,
+    decode_entry,
 };
 use crate::{Range, RangeSet, Seq, Term, Time};
 
@@ -25,6 +26,8 @@ pub(super) struct HeldRanges {
     is_for_all: bool,
     pub(super) is_active: bool,
     by_range: BTreeMap<Range, Held>,
+    /// While a range's changes are applied: where they begin in the log.
+    pub(super) applied_from: Option<LogOffset>,
 }
 
 #[derive(Default)]
@@ -274,6 +277,7 @@ impl Source {
         }
         // These belong to later entries.
         let (changes, late_ms) = (mem::take(&mut self.changes), context.store.late_ms());
+        self.held.applied_from = Some(context.log.head());
         for (sent_at, run) in mem::take(&mut held.runs) {
             context.store.set_late_ms(context.now.ms_since(sent_at));
             let mut rest = &run[..];
@@ -282,6 +286,7 @@ impl Source {
                 decode_entry(&mut rest, apply).expect("it was decoded before");
             }
         }
+        self.held.applied_from = None;
         context.store.set_late_ms(late_ms);
         (self.changes, held.bytes) = (changes, HeldBytes::default());
         held
