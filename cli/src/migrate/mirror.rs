@@ -198,29 +198,30 @@ impl<'p> Mirror<'p> {
         Ok(())
     }
 
-    /// Whether the changed keys have more than expired. An expired key is on neither side, and expired fields only shrink a hash.
+    /// Whether the changed keys have more than expired. Expired keys and fields leave both sides.
     fn is_written(&mut self, database: u64) -> Done<bool> {
         if !self.source.select(database)? || !self.loader.target.select(database)? {
             return Ok(false);
         }
         for key in &self.tracking.changed.keys {
-            let is_timed = self.timed.contains(&self.hash(database, key));
-            let [old, new] = [&mut self.loader.target, &mut self.source].map(|server| {
-                server.call(
-                    &[if is_timed { b"HGETALL" } else { b"EXISTS" }, key],
-                    is_passing_or_unknown,
-                )
-            });
-            let is_same = match (old?, new?) {
-                (Value::Array(old), Value::Array(new)) => {
-                    let [old, new] = [old, new].map(|all| {
-                        HashMap::<Vec<u8>, Vec<u8>>::from_redis_value(Value::Array(all))
-                            .unwrap_or_default()
-                    });
+            let (source, target) = (&mut self.source, &mut self.loader.target);
+            let is_same = if self
+                .timed
+                .contains(&self.hasher.hash_one((database, &key[..])))
+            {
+                let read = |server: &mut Pipeline| -> Done<HashMap<Vec<u8>, Vec<u8>>> {
+                    let reply = server.call(&[b"HGETALL", key], is_passing_or_unknown)?;
+                    Ok(FromRedisValue::from_redis_value(reply).unwrap_or_default())
+                };
+                let states = [read(target)?, read(source)?, read(target)?];
+                states.is_sorted_by(|old, new| {
                     new.iter()
                         .all(|(field, value)| old.get(field) == Some(value))
-                }
-                both => both == (Value::Int(0), Value::Int(0)),
+                })
+            } else {
+                let exists =
+                    |server: &mut Pipeline| server.call(&[b"EXISTS", key], is_passing_or_unknown);
+                ![exists(source)?, exists(target)?].contains(&Value::Int(1))
             };
             if !is_same {
                 return Ok(true);
@@ -243,7 +244,6 @@ impl<'p> Mirror<'p> {
         let since = self.tracking.polled_at;
         let copies_all = std::mem::take(&mut self.tracking.changed.is_all);
         if copies_all || is_last {
-            self.loader.unload_libraries()?;
             scan::copy_libraries(&mut self.source, &mut self.loader, self.progress)?;
         }
         match copies_all {

@@ -79,7 +79,10 @@ pub(super) fn copy_libraries(
     progress: &Progress,
 ) -> Done {
     match source.call(&[b"FUNCTION", b"DUMP"], is_passing_or_unknown)? {
-        Value::BulkString(payload) => loader.load(|take| rdb::read_libraries(&payload, take)),
+        Value::BulkString(payload) => {
+            loader.unload_libraries()?;
+            loader.load(|take| rdb::read_libraries(&payload, take))
+        }
         reply => {
             // Redis 6 has no functions.
             if let Some(error) = error_in(&reply).filter(|error| !error.contains("unknown command"))

@@ -235,7 +235,7 @@ impl Session {
             .inspect(|entry| entry.mark_active(now, None));
     }
 
-    /// When a listed client last sent or read something. `None` for a subscriber, a monitor or a blocked client, which
+    /// When a listed client last sent or read something. `None` for a subscriber, a monitor, a backup or a blocked client, which
     /// wait for others.
     pub(crate) fn last_active(&self) -> Option<Time> {
         let Client {
@@ -246,7 +246,7 @@ impl Session {
         let waits = state.is_subscriber()
             || state.is_monitor
             || registration.is_blocked()
-            || state.backup > Some(fulmar_commands::server::Backup::Nothing);
+            || state.last_command == Some(crate::request::jobs::backup::ID);
         (!waits).then(|| registration.last_active())
     }
 

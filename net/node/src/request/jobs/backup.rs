@@ -20,7 +20,7 @@ use crate::request::job::Stage;
 use crate::request::{Client, Context, Job};
 use crate::wire::form::ReplyForm;
 
-pub(super) const ID: CommandId = CommandId::named("sync");
+pub(crate) const ID: CommandId = CommandId::named("sync");
 const DUMP: CommandId = CommandId::named("dump");
 const DUMP_PART: CommandId = CommandId::named("cluster|dumppart");
 
@@ -262,8 +262,11 @@ impl Transfer {
             .zip(context.dispatcher.view())
             .is_some_and(|(first, view)| {
                 let (first, primary) = (first.topology(), view.topology().copies(range).primary);
-                view.last_break(range) > first.epoch()
-                    && !first.copies(range).replicas.contains(&primary)
+                let had_copy = first.copies(range).replicas.contains(&primary)
+                    && first
+                        .member(primary)
+                        .is_some_and(|one| view.topology().is_life_of(primary, one.incarnation));
+                view.last_break(range) > first.epoch() && !had_copy
             })
     }
 

@@ -1,7 +1,7 @@
 //! All kinds of [`Job`], one in each file.
 
 pub(crate) mod acks;
-mod backup;
+pub(crate) mod backup;
 pub(crate) mod blocking;
 pub(crate) mod delmatch;
 mod gather;
