@@ -141,6 +141,7 @@ def run_clients(context, layout):
         writers = {name: Server.spawn([*command, *ports]) for name, command in commands.items()}
         for writer in writers.values():
             running.callback(writer.kill)
+            running.push(lambda failure, *_, writer=writer: failure and print(writer.log_tail(5)))
 
         def require_writes(when):
             for (name, writer), word in itertools.product(writers.items(), ["wrote", "read"][:1 + (layout == "whole")]):
