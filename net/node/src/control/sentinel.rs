@@ -14,6 +14,8 @@ use crate::locks::lock;
 
 /// Greetings are repeated, since datagrams get lost.
 const GREETING_INTERVAL_MS: u64 = 2_000;
+/// node-redis asks for the replicas before it subscribes, and would never learn of one that came in between.
+const REMINDERS_COUNT: u8 = 3;
 /// The only event that subscribers at other ports get, too.
 const SWITCH_MASTER: &str = "+switch-master";
 
@@ -22,6 +24,8 @@ pub(super) struct SentinelWatch {
     /// The nodes as clients were last told of them, without and with TLS.
     announced: [Vec<Instance>; 2],
     greets_at: Time,
+    /// With so many more greetings, clients are reminded of the replicas.
+    reminders_count: u8,
     /// After SENTINEL FAILOVER: the replica that is to take over, the term that this ends, and until when it is asked.
     failover: Option<(NodeId, Term, Time)>,
 }
@@ -110,6 +114,24 @@ impl Control<'_> {
         greeting.put_u64_le(shared.incarnation.0);
         greeting.put_u16_le(shared.config.announced(port, self.process.port));
         self.send_to_members(DatagramKind::Sentinel, &greeting);
+        if let Some(count) = self.sentinel.reminders_count.checked_sub(1) {
+            self.sentinel.reminders_count = count;
+            self.remind_of_replicas();
+        }
+    }
+
+    fn remind_of_replicas(&self) {
+        for (live, is_encrypted) in self.sentinel.announced.iter().zip([false, true]) {
+            for replica in live.iter().filter(|one| one.is_replica) {
+                for name in &self.process.config.sentinel_names {
+                    self.publish_event(
+                        "+slave-reconf-done",
+                        &replica_text(replica, name, &live[0]),
+                        is_encrypted,
+                    );
+                }
+            }
+        }
     }
 
     pub(super) fn handle_sentinel(&mut self, greeting: &[u8]) {
@@ -147,6 +169,9 @@ impl Control<'_> {
                 &mut self.sentinel.announced[usize::from(is_encrypted)],
                 live.clone(),
             );
+            if old != live {
+                self.sentinel.reminders_count = REMINDERS_COUNT;
+            }
             if !is_encrypted {
                 lock(&self.shared.sentinels).note_live(&old, &live);
             }
@@ -180,6 +205,14 @@ fn decode_greeting(mut bytes: &[u8]) -> Result<(NodeId, Incarnation, u16), TryGe
     ))
 }
 
+fn replica_text(replica: &Instance, name: &str, master: &Instance) -> String {
+    let (host, port) = (&replica.host, replica.replica_port);
+    format!(
+        "slave {host}:{port} {host} {port} @ {name} {} {}",
+        master.host, master.port
+    )
+}
+
 /// The channels and messages that tell of a change of the live nodes.
 fn events(name: &str, before: &[Instance], live: &[Instance]) -> Vec<(&'static str, String)> {
     let address = |one: &Instance| format!("{} {}", one.host, one.port);
@@ -202,12 +235,7 @@ fn events(name: &str, before: &[Instance], live: &[Instance]) -> Vec<(&'static s
     if old != new {
         events.push((SWITCH_MASTER, format!("{name} {old} {new}")));
     }
-    let replica =
-        |Instance {
-             host,
-             replica_port: port,
-             ..
-         }: &Instance| format!("slave {host}:{port} {host} {port} @ {name} {new}");
+    let replica = |one| replica_text(one, name, &live[0]);
     for one in live
         .iter()
         .filter(|one| one.is_replica && (old != new || !before.contains(one)))
