@@ -255,8 +255,12 @@ impl Replication {
             if let Some((fork, point)) = copy.history.last().zip(gap_start) {
                 copy.gaps.open(point, is_complete, fork.first_term());
                 let holders = copy.confirmations.holders.iter().copied();
-                let missed =
-                    holders.filter(|&node| !has_confirmed && topology.member(node).is_none());
+                // A branch still lists those beyond the partition, and a quorum may go on with this copy without them.
+                let is_away = |node| {
+                    topology.member(node).is_none()
+                        || topology.branch().is_some() && node != own.core.node
+                };
+                let missed = holders.filter(|&node| !has_confirmed && is_away(node));
                 copy.gaps.set_missed(fork.first_term(), missed.collect());
             }
         }
