@@ -49,7 +49,7 @@ def all_parameters(context: Context) -> None:
                            client_output_buffer_limit="7MiB") as server, Connection(server.port) as link:
             expected = {
                 "aclfile": "", "appendonly": "no", "bind": "127.0.0.1", "busy-reply-threshold": "5000",
-                "compression": "auto", "compression-exempt": "",
+                "compression": "auto", "compression-exempt": "", "availability-zone": "", "replica-read-only": "yes", "slave-read-only": "yes",
                 "client-output-buffer-limit": f"normal {7 << 20} 0 0 pubsub 33554432 8388608 60",
                 "cluster-enabled": "no", "databases": "5", "dbfilename": "cache.snapshot", "dir": "", "latency-monitor-threshold": "0", "loglevel": "notice",
                 "lua-time-limit": "5000", "script-time-limit": "30000",
