@@ -59,7 +59,7 @@ pub enum Lag {
     Some,
     /// More writes would cost items.
     Much,
-    /// The write would be refused, although compression is about to make its room.
+    /// The write would be refused or cause the first evictions, although compression is about to make its room.
     Blocking,
 }
 

@@ -208,16 +208,21 @@ impl Learner {
             .iter()
             .filter(|(id, _)| id.index() > last)
             .chain(shares.iter().filter(|(id, _)| id.index() <= last));
-        let lesson = in_turn.find_map(|(id, share)| {
-            self.begin_lesson(
-                &mut state,
+        let occasion = |state: &State, id: ShareId| {
+            self.occasion(
+                state,
                 shard.index(),
-                (id, share.bytes_max, pressures[id.index()]),
-                now,
+                (id, shares[id].bytes_max, pressures[id.index()]),
             )
+        };
+        let lesson = in_turn.find_map(|(id, _)| {
+            (state.is_short && state.learning.is_none()).then_some(())?;
+            let occasion = occasion(&state, id);
+            self.begin_lesson(&mut state, id, occasion, now)
         });
 
-        let awaited = state.awaited(report);
+        let occasions = shares.iter().map(|(id, _)| (id, occasion(&state, id)));
+        let awaited = state.awaited(occasions, now);
         let codebooks_bytes = state
             .plan
             .as_ref()
@@ -245,14 +250,12 @@ impl Learner {
         (outlook, lesson)
     }
 
-    fn begin_lesson(
-        self: &Arc<Self>,
-        state: &mut State,
+    fn occasion(
+        &self,
+        state: &State,
         shard: usize,
         (share, bytes_max, pressure): (ShareId, usize, Pressure),
-        now: Time,
-    ) -> Option<Lesson> {
-        (state.is_short && state.learning.is_none()).then_some(())?;
+    ) -> Occasion {
         let ((bytes, traffic), limit) = (
             state.reports[shard].shares[share.index()],
             self.budget.limit(),
@@ -265,17 +268,27 @@ impl Learner {
             false if bytes_max < limit => (scale_bytes, WORTH_BYTES.min(even_bytes / 4)),
             false => (scale_bytes, WORTH_BYTES),
         };
-        let occasion = Occasion {
+        Occasion {
             shard,
             traffic,
             pressure,
             bytes: (bytes as u64).min(state.reports[shard].values),
             scale_bytes: scale_bytes as u64,
+            worth_bytes,
             has_dictionary: state
                 .plan
                 .as_ref()
                 .is_some_and(|plan| plan.codebooks_of(share).next().is_some()),
-        };
+        }
+    }
+
+    fn begin_lesson(
+        self: &Arc<Self>,
+        state: &mut State,
+        share: ShareId,
+        occasion: Occasion,
+        now: Time,
+    ) -> Option<Lesson> {
         let all = state.reports.iter().map(|one| one.shares[share.index()].1);
         let reason = state.schedules[share.index()].due(occasion, all, now)?;
         (state.learning, state.is_training, state.last_learnt) =
@@ -284,8 +297,8 @@ impl Learner {
             learner: Arc::clone(self),
             share,
             samples: Samples::new(
-                (limit / SAMPLES_DIVISOR).clamp(SAMPLES_BYTES.0, SAMPLES_BYTES.1),
-                worth_bytes,
+                (self.budget.limit() / SAMPLES_DIVISOR).clamp(SAMPLES_BYTES.0, SAMPLES_BYTES.1),
+                occasion.worth_bytes,
             ),
             charge: Charge::new(Account::Samples, &self.budget),
         })
@@ -312,15 +325,17 @@ impl Learner {
 }
 
 impl State {
-    /// A share that has had no lesson yet also waits for the one before its own.
-    fn awaited(&self, report: &Report) -> Option<(ShareSet, bool)> {
+    /// A share whose new values need a lesson also waits for the one before its own.
+    fn awaited(
+        &self,
+        occasions: impl Iterator<Item = (ShareId, Occasion)>,
+        now: Time,
+    ) -> Option<(ShareSet, bool)> {
         let present = self.learning?;
-        let is_next = |id: ShareId| {
-            !self.schedules[id.index()].has_begun() && report.shares[id.index()].0 > WORTH_BYTES / 2
+        let waits = |&(id, at): &(ShareId, Occasion)| {
+            present == (id, Reason::NewValues) || self.schedules[id.index()].has_new_values(at, now)
         };
-        let shares: ShareSet = ShareId::all()
-            .filter(|&id| present == (id, Reason::NewValues) || is_next(id))
-            .collect();
+        let shares: ShareSet = occasions.filter(waits).map(|(id, _)| id).collect();
         (shares != ShareSet::EMPTY).then_some((shares, self.is_training))
     }
 

@@ -28,6 +28,8 @@ pub(super) struct Occasion {
     /// Its memory in that shard, and about what that can become.
     pub(super) bytes: u64,
     pub(super) scale_bytes: u64,
+    /// With fewer bytes of strings, compression would not pay.
+    pub(super) worth_bytes: usize,
     pub(super) has_dictionary: bool,
 }
 
@@ -60,21 +62,13 @@ impl Schedule {
         all: impl Iterator<Item = Traffic>,
         now: Time,
     ) -> Option<Reason> {
-        let Some((began, traffic)) = &self.period else {
-            (at.bytes > at.scale_bytes / FIRST_DIVISOR).then_some(())?;
+        if !self.has_begun() {
+            self.has_new_values(at, now).then_some(())?;
             (self.period, self.lesson) = (Some((now, all.collect())), (now.0, 1.0));
             return Some(Reason::NewValues);
-        };
-        let (old, new) = (traffic[at.shard], at.traffic);
-        let is_over = |&(pressure, ms, divisor): &(Pressure, u64, u64)| {
-            at.pressure >= pressure
-                && now.0 >= began.0 + ms
-                && new.written - old.written > at.scale_bytes / divisor
-        };
-        PERIODS.iter().any(is_over).then_some(())?;
+        }
+        let (ratio, (learnt_at, old_ratio)) = (self.ratio_of_period(at, now)?, self.lesson);
         self.period = Some((now, all.collect()));
-        let [before, after] = [0, 1].map(|place| (1 + new.tried[place] - old.tried[place]) as f64);
-        let (ratio, (learnt_at, old_ratio)) = (before / after, self.lesson);
         if ratio.max(old_ratio) > DRIFT_FACTOR * ratio.min(old_ratio) {
             self.pause_ms = 0;
         }
@@ -90,6 +84,28 @@ impl Schedule {
         } else {
             Reason::Routine
         })
+    }
+
+    /// Whether the next lesson will be one for [new values](Reason::NewValues).
+    pub(super) fn has_new_values(&self, at: Occasion, now: Time) -> bool {
+        if !self.has_begun() {
+            return at.bytes > at.scale_bytes / FIRST_DIVISOR;
+        }
+        self.ratio_of_period(at, now)
+            .is_some_and(|ratio| self.lesson.1 > DRIFT_FACTOR * ratio)
+    }
+
+    /// `None` until the period is over.
+    fn ratio_of_period(&self, at: Occasion, now: Time) -> Option<f64> {
+        let (began, traffic) = self.period.as_ref()?;
+        let (old, new) = (traffic[at.shard], at.traffic);
+        let is_over = |&(pressure, ms, divisor): &(Pressure, u64, u64)| {
+            at.pressure >= pressure
+                && now.0 >= began.0 + ms
+                && new.written - old.written > at.scale_bytes / divisor
+        };
+        let [before, after] = [0, 1].map(|place| (1 + new.tried[place] - old.tried[place]) as f64);
+        PERIODS.iter().any(is_over).then_some(before / after)
     }
 
     pub(super) fn note_result(&mut self, has_changed_plan: bool) {

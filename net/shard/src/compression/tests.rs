@@ -161,3 +161,31 @@ fn a_lower_limit_waits_for_a_shard_that_does_not_report() {
         assert_eq!(rig.budget.is_deferring(), !reports);
     }
 }
+
+#[test]
+fn new_values_wait_for_a_routine_lesson_that_delays_their_own() {
+    let mut rig = Rig::new();
+    let is_awaited = |rig: &Rig| {
+        rig.shard
+            .compression
+            .as_ref()
+            .unwrap()
+            .outlook
+            .awaited
+            .is_some()
+    };
+    let _routine = loop {
+        rig.write("page", 0..300);
+        match rig.next_lesson() {
+            Some(lesson) if rig.now.time > Time(4_000) && !is_awaited(&rig) => break lesson,
+            Some(lesson) => lesson.learn(),
+            None => assert!(rig.now.time < Time(200_000)),
+        }
+        rig.settle();
+    };
+    for (words, is_new) in [(0..300, false), (300..600, true)] {
+        rig.write("page", words);
+        assert_eq!([rig.settle(), rig.settle()], [0, 0]);
+        assert_eq!(is_awaited(&rig), is_new);
+    }
+}

@@ -131,18 +131,19 @@ impl Shard {
         } else {
             Lag::Much
         };
-        let awaits_lesson = outlook.awaited.is_some_and(|(of, is_training)| {
-            share.is_none_or(|share| of.contains(share)) && (is_training || is_refusing)
-        });
+        let awaited = outlook
+            .awaited
+            .filter(|(of, _)| share.is_none_or(|share| of.contains(share)));
+        let awaits_lesson = awaited.is_some_and(|(_, is_training)| is_training || is_refusing);
 
         // In a cache that evicts anyway, a few more items are not worth a stall.
         let has_kept_all = now.time >= self.compression.as_ref()?.evicts_until;
-        if awaits_lesson
+        if awaited.is_some()
             && has_kept_all
             && bytes >= *COMPRESSED_BYTES.start()
             && self.cache.lacks_room(key, outlook.margin_bytes)
         {
-            return Some(lack);
+            return Some(Lag::Blocking);
         }
         let left_bytes = if is_refusing { 0 } else { LEFT_BYTES_MAX };
         let has_backlog = self.pay_for(bytes, left_bytes) || is_refusing && self.has_fast_pass();
