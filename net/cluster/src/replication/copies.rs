@@ -21,6 +21,8 @@ pub(super) struct Copies {
     pub(super) was_flushed: bool,
     /// Those that may have parts of transactions.
     torn: RangeSet,
+    /// A replica awaits a value that it has not evicted, and may have the rest of that value's transaction.
+    pub(super) awaits_values: bool,
     /// Set while a replica may be torn or incomplete: when to look again.
     partial_until: Option<Time>,
 }
@@ -53,6 +55,7 @@ impl Copies {
             filled_at: None,
             was_flushed: false,
             torn: RangeSet::EMPTY,
+            awaits_values: false,
             partial_until: None,
         }
     }
@@ -123,18 +126,24 @@ impl Copies {
         self.torn = RangeSet::EMPTY;
     }
 
-    fn note_partial(&mut self, range: Range) {
-        if self
-            .get(range)
+    pub(super) fn note_awaited_value(&mut self, range: Range) {
+        self.awaits_values |= self.is_replica(range);
+    }
+
+    fn is_replica(&self, range: Range) -> bool {
+        self.get(range)
             .is_some_and(|copy| copy.role() == Role::Replica)
-        {
+    }
+
+    fn note_partial(&mut self, range: Range) {
+        if self.is_replica(range) {
             self.partial_until.get_or_insert(Time(0));
         }
     }
 
     #[inline]
     pub(super) fn has_partial_replicas(&self) -> bool {
-        self.partial_until.is_some()
+        self.partial_until.is_some() || self.awaits_values
     }
 
     #[inline]

@@ -201,7 +201,7 @@ impl Replication {
     }
 
     /// The longest changes that [`log_effect`](Self::log_effect) takes; 0 until all members understand effects.
-    pub fn effect_bytes_max(&self) -> usize {
+    pub fn logged_effect_bytes_max(&self) -> usize {
         match self.format_level >= FormatLevel::EFFECTS {
             true => self.log.effect_bytes_max(),
             false => 0,
@@ -221,7 +221,7 @@ impl Replication {
         deadline: Option<Time>,
         now: Time,
     ) -> Option<Stamp> {
-        assert!(changes.len() <= self.effect_bytes_max());
+        assert!(changes.len() <= self.logged_effect_bytes_max());
         let term = self.copies.get(range)?.term;
         let effect = Effect {
             before,
@@ -398,6 +398,9 @@ impl Replication {
             source.tick(&self.copies, now);
         }
         self.copies.tick(now);
+        if self.copies.awaits_values {
+            self.copies.awaits_values = self.sources.iter().any(Source::awaits_values);
+        }
         if self.held_bytes.total() > 0
             && self
                 .sources

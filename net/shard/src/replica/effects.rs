@@ -31,7 +31,7 @@ impl Replica {
     pub(crate) fn effect_bytes_max(&self) -> usize {
         match self.replication.format_level() >= FormatLevel::HOLDS {
             true => (SPILLED_LOG_FACTOR * self.replication.log_bytes_max()).min(EFFECT_BYTES_MAX),
-            false => self.replication.effect_bytes_max(),
+            false => self.replication.logged_effect_bytes_max(),
         }
     }
 
@@ -51,7 +51,7 @@ impl Replica {
             && self.command_bytes < PRECAUTION_BYTES_MAX
         {
             Way::WholeValue
-        } else if changed_bytes <= self.replication.effect_bytes_max()
+        } else if changed_bytes <= self.replication.logged_effect_bytes_max()
             && logged_bytes <= (log_bytes / TRANSACTION_LOG_DIVISOR) as u64
         {
             Way::InLog

@@ -6,6 +6,7 @@ use fulmar_cluster::{FormatLevel, NodeId};
 use fulmar_engine::Eviction;
 
 use super::cases::{core, last_write, pair, pass_one, range_a};
+use super::transactions::is_read;
 use super::world::{ROOMY, Sizes, World};
 
 const LONG: &[u8] = b"{a}long";
@@ -376,7 +377,7 @@ fn a_write_that_a_full_follower_may_not_evict_is_acknowledged_only_when_it_is_st
         }
         for _ in 0..3 {
             world.settle();
-            assert!(!is_acknowledged(&world));
+            assert!(!is_acknowledged(&world) && !is_read(&world));
             world.advance_ms(2_000);
         }
         for key in &own {
@@ -386,7 +387,10 @@ fn a_write_that_a_full_follower_may_not_evict_is_acknowledged_only_when_it_is_st
             world.advance_ms(1_000);
             world.settle();
         }
-        assert!(is_acknowledged(&world), "{count} of {value_bytes} B");
+        assert!(
+            is_acknowledged(&world) && is_read(&world),
+            "{count} of {value_bytes} B"
+        );
         world.assert_copies_equal(0);
     }
 }

@@ -195,13 +195,14 @@ fn other_ranges_go_on_while_one_is_held() {
     assert_eq!(backlog.lagging, Some([range_a()].into_iter().collect()));
 }
 
+pub(crate) fn is_read(world: &World) -> bool {
+    world.nodes[1]
+        .shard(range_a())
+        .can_serve(range_a().index(), Access::ReadStale)
+}
+
 #[test]
 fn a_copy_that_can_not_hold_so_much_is_not_read_and_is_reported_if_it_takes_over() {
-    let is_read = |world: &World| {
-        world.nodes[1]
-            .shard(range_a())
-            .can_serve(range_a().index(), Access::ReadStale)
-    };
     for fails_over in [true, false] {
         let mut world = pair(ROOMY);
         world.advance_ms(100);

@@ -296,6 +296,7 @@ impl Source {
             if let Some(copy) = context.copies.get_mut(entry.range) {
                 copy.note_lack_of_room(entry.seq);
             }
+            context.copies.note_awaited_value(entry.range);
         } else {
             self.missing.note_arrived(key, context.now);
         }
@@ -375,6 +376,9 @@ impl Source {
             true => self.missing.want(range, entry.term, key, context.now),
             false => self.missing.insist(range, entry.term, key, context.now),
         };
+        if is_awaited && head.is_some() && !fits {
+            context.copies.note_awaited_value(range);
+        }
         let is_filling = context.copies.get(range).is_some_and(RangeCopy::is_filling);
         if fits || !is_awaited || is_filling {
             context.store.delete(range, key);

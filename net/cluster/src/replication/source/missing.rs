@@ -109,6 +109,10 @@ impl MissingKeys {
         !self.overflowed.is_empty() || self.awaited.values().any(|missing| missing.is_lost)
     }
 
+    pub(super) fn awaits_any(&self) -> bool {
+        !self.awaited.is_empty() || !self.overflowed.is_empty()
+    }
+
     /// Whether there is room again for values that were lost without a record.
     pub(super) fn needs_session(&self) -> bool {
         self.awaited.is_empty() && !self.overflowed.is_empty()

@@ -88,6 +88,10 @@ impl Source {
         self.missing.lacks_room()
     }
 
+    pub(super) fn awaits_values(&self) -> bool {
+        self.missing.awaits_any()
+    }
+
     pub(super) fn misses_values(&self, range: Range, term: Term) -> bool {
         self.missing.holds(range, term)
     }
