@@ -103,6 +103,7 @@ impl Export {
     fn copy_to_server(&self) -> Done<Ending> {
         let mut source = Pipeline::to_source(self.target.connect()?)?;
         let mut target = Pipeline::to_all_keys(self.remote().connect()?)?;
+        target.require_other_than(&mut source)?;
         let (address, follows) = (target.node.address().to_owned(), self.follow);
         if follows && scan::count(&mut target)? > 0 {
             return Err(Failure::Other(format!(

@@ -169,6 +169,7 @@ impl Import {
             open(self.source().connect_to(address)?)?,
             self.loader(progress)?,
         );
+        loader.target.require_other_than(&mut source)?;
         progress
             .total_count
             .fetch_add(scan::count(&mut source)?, Relaxed);

@@ -16,13 +16,15 @@ use super::pipeline::{Pipeline, is_passing_or_unknown};
 use super::progress::{Lag, Progress};
 use super::scan::{self, KEYS_PER_STEP, LARGE_BYTES};
 use super::tracking::{POLL_GAP, Tracking};
-use super::{Done, Failure, PATIENCE, info_field};
+use super::{Done, Failure, PATIENCE};
 use crate::node::NodeError;
 
 /// Large keys are copied again only at this interval.
 const LARGE_GAP: Duration = Duration::from_secs(30);
 /// It gives up after so many lost connections without catching up in between.
 const LOSSES_MAX: usize = 3;
+/// The same for changes of a cluster's primaries. A rebalance may move each range by itself.
+const MOVES_MAX: u16 = fulmar_cluster::RANGES_COUNT;
 /// How long, and how often, it looks for a cluster's new primaries.
 const FAILOVER_MAX: Duration = Duration::from_secs(60);
 const FAILOVER_GAP: Duration = Duration::from_millis(500);
@@ -53,15 +55,6 @@ pub(super) struct Mirror<'p> {
     streams: HashMap<u64, Vec<u8>>,
 }
 
-/// The id of its cluster or its process.
-fn identity(server: &mut Pipeline) -> Done<Option<String>> {
-    let info = server.info("default")?;
-    Ok(["cluster_id", "run_id"]
-        .iter()
-        .find_map(|name| info_field(&info, name))
-        .map(str::to_owned))
-}
-
 /// Connects anew, through the node at `address`.
 fn connect(source: &Pipeline, address: &str) -> Done<(Pipeline, Tracking)> {
     let tracking = Tracking::begin(source.node.another(address)?)?;
@@ -70,14 +63,11 @@ fn connect(source: &Pipeline, address: &str) -> Done<(Pipeline, Tracking)> {
 
 impl<'p> Mirror<'p> {
     pub(super) fn begin(
-        mut source: Pipeline,
+        source: Pipeline,
         mut loader: Loader<'p>,
         progress: &'p Progress,
     ) -> Done<Self> {
-        let target_id = identity(&mut loader.target)?;
-        if target_id.is_some() && target_id == identity(&mut source)? {
-            return Err(Failure::Other("the target is the source".to_owned()));
-        }
+        let target_id = loader.target.identity()?;
         let (source, tracking) = connect(&source, source.node.address()).map_err(|failure| match failure {
             Failure::Node(refusal @ NodeError::Refused { .. }) => Failure::Other(format!(
                 "--follow needs PSYNC or CLIENT TRACKING, but {refusal}; without --follow the keys are copied once"
@@ -103,7 +93,7 @@ impl<'p> Mirror<'p> {
     }
 
     pub(super) fn run(mut self) -> Done {
-        let mut losses_count = 0;
+        let (mut losses_count, mut moves_count) = (0, 0);
         loop {
             let is_last = self.progress.is_ending.load(Relaxed);
             match if is_last {
@@ -113,10 +103,13 @@ impl<'p> Mirror<'p> {
             } {
                 Ok(()) if is_last => return Ok(()),
                 Ok(()) => {
-                    losses_count = 0;
+                    (losses_count, moves_count) = (0, 0);
                     sleep(POLL_GAP);
                 }
-                Err(Failure::Unsettled) => self.reconnect()?,
+                Err(Failure::Unsettled) if moves_count < MOVES_MAX => {
+                    moves_count += 1;
+                    self.reconnect()?;
+                }
                 Err(Failure::Node(
                     NodeError::Connection { address, .. } | NodeError::Silent(address),
                 )) if losses_count < LOSSES_MAX => {
@@ -171,7 +164,7 @@ impl<'p> Mirror<'p> {
         while started.elapsed() < PATIENCE {
             sleep(POLL_GAP);
             if let Ok(mut target) = self.loader.target.another() {
-                if identity(&mut target)? != self.target_id {
+                if target.identity()? != self.target_id {
                     break;
                 }
                 (self.loader.target, self.tracking.changed.is_all) = (target, true);

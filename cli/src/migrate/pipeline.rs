@@ -140,6 +140,22 @@ impl Pipeline {
         Ok(String::from_redis_value(reply).unwrap_or_default())
     }
 
+    /// The id of its cluster or its process.
+    pub(super) fn identity(&mut self) -> Done<Option<String>> {
+        let info = self.info("default")?;
+        let id = info_field(&info, "cluster_id").or_else(|| info_field(&info, "run_id"));
+        Ok(id.map(str::to_owned))
+    }
+
+    /// A copy onto its own source would drop memcached's flags, and undo concurrent writes.
+    pub(super) fn require_other_than(&mut self, source: &mut Self) -> Done {
+        let own = self.identity()?;
+        match own.is_some() && own == source.identity()? {
+            true => Err(Failure::Other("the target is the source".to_owned())),
+            false => Ok(()),
+        }
+    }
+
     /// Keeps an idle connection open, and notices if it is lost. No reply may be outstanding.
     pub(super) fn keep_alive(&mut self) -> Done {
         self.call(&[b"PING"], |_| false).map(drop)
