@@ -67,8 +67,8 @@ pub use hot_keys::{
 pub use intents::IntentOwner;
 pub use key_events::{KeyEvent, KeyEventClasses};
 pub use keyspace::{
-    Builder, ElementWriter, Entry, Head, KeyList, Keyspace, LongRead, RangeCursor, SCAN_COUNT_MAX,
-    ScanPart, Target, Value,
+    Builder, ElementWriter, Entry, Head, KeyList, Keyspace, LongRead, PartWriter, RangeCursor,
+    SCAN_COUNT_MAX, ScanPart, Target, Value,
 };
 pub use locks::{KeyLock, Resumption};
 pub use memcached_counts::{MemcachedCounter, MemcachedCounts};

@@ -10,6 +10,7 @@ use crate::change::{Consumer, Consumers};
 use crate::compression::Compression;
 use crate::delayed_flush::DelayedFlush;
 use crate::hot_keys::{HotKeys, Leases, Use, Written};
+use crate::keyspace::KeptReads;
 use crate::keyspace::memo::Memo;
 use crate::memory::Charge;
 use crate::receipts::RECEIPTS_BYTES_MAX;
@@ -39,6 +40,7 @@ pub struct Shard {
     pub(crate) leases: Leases,
     pub(crate) survey: Survey,
     pub(crate) compression: Option<Box<Compression>>,
+    pub(crate) kept_reads: KeptReads,
     pub(crate) copy_targets: Vec<CopyTarget>,
     pub(crate) replica: Option<Box<Replica>>,
     pub(crate) receipts: Receipts,
@@ -119,6 +121,7 @@ impl Shard {
             leases: Leases::new(),
             survey: Survey::default(),
             compression: None,
+            kept_reads: KeptReads::default(),
             pace: Pace::AtOnce,
             copy_targets: Vec::new(),
             replica: None,
@@ -380,6 +383,7 @@ impl Shard {
             self.expect_spread(None);
         }
         self.drop_idle_transfers(now.time);
+        self.kept_reads.drop_idle(&mut self.cache, now.time);
         self.cache.tick(now.time);
         self.rescue_protected(now.time);
         self.reservations.tick();

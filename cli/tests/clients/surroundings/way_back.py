@@ -75,7 +75,9 @@ def an_unsafe_switch_is_named(context):
     port = free_port()
     with context.serve(memcached_port=port) as server, Connection(server.port) as link, peer(context.referee, tempfile.mkdtemp()) as target:
         to = ("export", "--to", f"redis://127.0.0.1:{target.port}")
-        require("is the source" in tool(context, server.port, "export", "--to", f"127.0.0.1:{server.port}", "--follow", exit_code=3), "a loop")
+        own = f"127.0.0.1:{server.port}"
+        for loop in ("export", "--to", own, "--follow"), ("export", "--to", own), ("import", "--from", own):
+            require("is the source" in tool(context, server.port, *loop, exit_code=3), loop)
         follower = exporting(context, server.port, target.port)
         wait_until(lambda: link.ok("INCR", "count") and is_following(follower), 15, "it follows")
         follower.signal(signal.SIGINT)
@@ -108,13 +110,17 @@ def fill_and_back_up(context, port, has_databases):
         fill(link, 2_000, has_databases=has_databases)
         add_large_keys(link)
         require("fulmar export" in str(link.call("PSYNC", "?", -1)), "a replica of Redis is not told of the tool")
-    require_backup(context, port)
+    require_loadable(context, port, back_up(port))
 
 
-def require_backup(context, port):
+def back_up(port):
     folder = tempfile.mkdtemp()
     done = subprocess.run(["redis-cli", "-p", str(port), "--rdb", f"{folder}/dump.rdb"], capture_output=True, timeout=60, check=False)
     equal(done.returncode, 0, done.stderr)
+    return folder
+
+
+def require_loadable(context, port, folder):
     with context.serve() as restored:
         tool(context, restored.port, "import", f"{folder}/dump.rdb")
         require_same(state(port), state(restored.port), "in Fulmar")
@@ -148,13 +154,23 @@ def no_key_is_removed_during_a_pause(context):
         wait_until(lambda: link.ok("DBSIZE") == 0, 10, "they are removed")
 
 
-@check(timeout=60, **ONCE)
+@check(timeout=100, **ONCE)
 def redis_cli_backs_up_the_large_keys_of_a_full_server(context):
-    with context.serve(max_memory="48MiB", eviction="noeviction") as server, Connection(server.port, 60) as link:
-        send_all(link, [*adding("hash", "hash", range(7_000), 1_500), *adding("zset", "zset", range(7_000), 1_500), ("HEXPIRE", "hash", 999, "FIELDS", 1, 1)])
-        link.ok("FUNCTION", "LOAD", LIBRARY)
-        require(frames(link, (("SET", number, os.urandom(8_000)) for number in range(5_000)))[-1].startswith(b"-OOM"), "it is not full")
-        require_backup(context, server.port)
+    for eviction in ("noeviction", "volatile-lru"):
+        with context.serve(max_memory="96MiB", eviction=eviction) as server, Connection(server.port, 60) as link:
+            for kind in ("hash", "zset", "stream"):
+                send_all(link, adding(kind, kind, range(7_003), 1_500))
+            send_all(link, [("HEXPIRE", "hash", 999, "FIELDS", 1, 1), ("SET", "string", os.urandom(20_000_000)), ("FUNCTION", "LOAD", LIBRARY),
+                            ("XGROUP", "CREATE", "stream", "workers", 0), ("XREADGROUP", "GROUP", "workers", "one", "COUNT", 99, "STREAMS", "stream", ">")])
+            frames(link, (("SET", number, os.urandom(8_000), "EX", 999) for number in range(8_000)))
+            require((count := link.ok("DBSIZE")) < 8_000, "it is not full")
+            folder = back_up(server.port)
+            equal(link.ok("DBSIZE"), count, f"the keys after a backup under {eviction}")
+            tool(context, server.port, "export", f"{folder}/export.rdb", "--format", "redis-7.4")
+            link.ok("CONFIG", "SET", "maxmemory", "400mb")
+            require_loadable(context, server.port, folder)
+            os.replace(f"{folder}/export.rdb", f"{folder}/dump.rdb")
+            require_loadable(context, server.port, folder)
 
 
 @check(timeout=100, **ONCE)

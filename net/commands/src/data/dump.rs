@@ -78,17 +78,19 @@ fn dump_collection(call: &mut Call<'_>, kind: CollectionType, len: usize, bytes:
     let key = call.args[1];
     // Without memory for the payload and its copy in the reply, the key is sent while it is read.
     if bytes > AT_ONCE_BYTES_MAX
-        && kind != CollectionType::Stream
         && call.keys.may_take_steps()
-        && (len <= MEASURED_MAX
+        && (len <= MEASURED_MAX && kind != CollectionType::Stream
             || call
                 .keys
                 .reserve_for(key, 2 * bytes, Purpose::ReplyInSteps)
                 .is_err())
+        && let budget = call.keys.budget().cloned()
+        && let Some((ranks, bytes, write)) = call
+            .keys
+            .peek_again(key, |all| collections::reply_in_parts(all, budget.as_ref()))?
     {
-        let (bytes, write) = call.keys.peek_again(key, collections::encode_in_steps)?;
         call.keys
-            .read_later(key, (0..len, Direction::Forward), bytes, write);
+            .read_later(key, (ranks, Direction::Forward), bytes, write);
         return Ok(());
     }
     call.keys.expect_bytes(

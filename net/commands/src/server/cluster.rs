@@ -61,8 +61,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key cursor")
         .ruled_like("sync")
         .docs(FULMAR, "O(1)", "Between nodes: take a step of SYNC in a key's range"),
-    read(("cluster|dumppart", 5), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO", "access"])), crate::data::dump::range_step::part)
-        .syntax("key cursor earliest")
+    read(("cluster|dumppart", 4), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO", "access"])), crate::data::dump::range_step::part)
+        .syntax("key cursor")
         .ruled_like("sync")
         .docs(FULMAR, "O(1) after the first", "Between nodes: read a part of a large key for SYNC"),
     server(("cluster|myshardid", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::MyShardId)))

@@ -8,7 +8,7 @@ use super::Keyspace;
 use crate::{Charge, Now, Purpose, Shard, ShardSet, Steps, ValueSink};
 
 /// A step ends after about this many bytes of elements, each of which counts this much more.
-const STEP_BYTES: usize = 256 << 10;
+pub(super) const STEP_BYTES: usize = 256 << 10;
 const ELEMENT_COST_BYTES: usize = 48;
 
 /// Writes the next element of a reply, and before the first one its head.
@@ -52,7 +52,7 @@ impl LongRead {
 }
 
 impl Shard {
-    fn long_read_step(
+    pub(super) fn long_read_step(
         &mut self,
         key: &Key<'_>,
         id: LongReadId,
@@ -70,26 +70,6 @@ impl Shard {
 }
 
 impl Keyspace<'_> {
-    /// Begins a read of all `len` elements of a collection that is not packed, for later commands to continue. Returns its id.
-    pub fn begin_read(&mut self, key: &[u8], len: usize) -> u64 {
-        let (shard, key) = self.shards.locate(key);
-        shard
-            .cache
-            .long_read_begin(&key, (0..len, Direction::Forward), self.now.time)
-            .0
-    }
-
-    /// Visits the next elements of such a read.
-    pub fn continue_read(
-        &mut self,
-        key: &[u8],
-        id: u64,
-        visit: &mut dyn FnMut(Element<'_>),
-    ) -> Progress {
-        let (shard, key) = self.shards.locate(key);
-        shard.long_read_step(&key, LongReadId(id), self.now, visit)
-    }
-
     /// Lets `write` make the command's reply later, from these elements of a collection that is not packed.
     /// The command must be one that [may take steps](Self::may_take_steps). `bytes` is about the reply's length.
     pub fn read_later(

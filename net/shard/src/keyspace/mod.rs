@@ -7,6 +7,7 @@ mod collections;
 mod entry;
 pub(crate) mod failure;
 mod items;
+mod kept_reads;
 mod long_read;
 pub(crate) mod memo;
 mod range_scan;
@@ -18,6 +19,8 @@ use fulmar_engine::{Attributes, Database, Expiry, Item, Key, ShareSet};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
 pub use items::Head;
+pub(crate) use kept_reads::KeptReads;
+pub use kept_reads::PartWriter;
 pub use long_read::{ElementWriter, LongRead};
 pub use range_scan::RangeCursor;
 pub(crate) use steps::WORK_BYTES;
@@ -172,6 +175,11 @@ impl<'s> Keyspace<'s> {
         }
         self.reserve_in_steps(key, bytes, purpose)
             .inspect_err(|_| self.note_shortage())
+    }
+
+    /// The memory of its node.
+    pub fn budget(&self) -> Option<&std::sync::Arc<crate::Budget>> {
+        self.shards.budget()
     }
 
     /// The buffers for which it has reserved memory so far are freed.

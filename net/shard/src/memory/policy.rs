@@ -24,6 +24,8 @@ pub(super) const CLIENTS_BASE_BYTES_PER_SHARD: usize = 3 << 20;
 const SHORT_REPLY_BYTES: usize = 1 << 20;
 /// The replies that are on their way evict at most this fraction of the limit.
 const REPLY_DIVISOR: usize = 32;
+/// So many copies of a part of a reply can exist on its way.
+const PART_COPIES: usize = 4;
 /// The reserve is this fraction of the limit, within these bounds.
 const RESERVE_DIVISOR: usize = 32;
 const RESERVE_BYTES: (usize, usize) = (2 << 20, 64 << 20);
@@ -206,6 +208,15 @@ impl Budget {
         self.loan_bytes_max()
             .saturating_add_signed(self.obtainable_bytes(self.limit() / REPLY_DIVISOR))
             .max(SHORT_REPLY_BYTES)
+    }
+
+    /// Lends memory to a reply whose buffers come and go, so that they evict nothing. Returns how long one of its parts may be.
+    pub fn lend_for_parts(&self) -> usize {
+        self.lend(self.loan_bytes_max());
+        let room = self
+            .loan_bytes_max()
+            .saturating_add_signed(self.obtainable_bytes(0));
+        room.max(SHORT_REPLY_BYTES) / PART_COPIES
     }
 
     /// What would be available after evicting at most so much, going by the last tick.

@@ -110,7 +110,7 @@ impl Generator<'_> {
 
             "1" => &["1"],
             "replication-id" => &["?"],
-            "cursor" | "earliest" | "delay" | "idle-ms" => &["0"],
+            "cursor" | "delay" | "idle-ms" => &["0"],
             "timeout" => &["0.01"],
             "timeout-ms" => &["1", "20"],
             "database" => &["0", "1", "2"],

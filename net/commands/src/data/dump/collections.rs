@@ -5,13 +5,15 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
 use fulmar_engine::Direction;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::{parse_float, parse_i64};
 use fulmar_shard::Target;
 use fulmar_shard::{
-    Collection, CollectionEdit, CollectionType, Element, ElementWriter, FieldDeadline, Put, Text,
+    Budget, Collection, CollectionEdit, CollectionType, Element, ElementWriter, FieldDeadline,
+    PartWriter, Put, Text,
 };
 
 use super::forms::{
@@ -103,20 +105,41 @@ impl Encoder {
     }
 }
 
-/// The length of the payload of any collection but a stream, and what writes it as a reply, element by element.
-pub(super) fn encode_in_steps(collection: &Collection<'_>) -> (usize, ElementWriter) {
-    let ((head, write), mut checksum) = (begin(collection), CHECKSUM.digest());
-    let (mut bytes_count, mut one) = (head.len() + seal_digest(checksum.clone()).len(), Vec::new());
-    collection.for_each(|element| {
-        one.clear();
-        write(element, &mut one);
-        bytes_count += one.len();
+/// The ranks to read for a payload, and what writes it from these elements up to its version.
+/// `None` if there is no memory for a stream's groups.
+pub(super) fn in_parts(
+    all: &Collection<'_>,
+    budget: Option<&Arc<Budget>>,
+) -> Option<(Range<usize>, PartWriter)> {
+    let (kind, earliest) = (all.kind(), earliest_in(all));
+    if kind == CollectionType::Stream {
+        return streams::in_parts(all, budget);
+    }
+    let mut head = head_of(all, earliest);
+    let write: PartWriter = Box::new(move |element, out| {
+        out.append(&mut head);
+        write_element(element, kind, earliest, out);
     });
-    checksum.update(&head);
-    let (mut head, mut left_count) = (
-        [format!("${bytes_count}\r\n").into_bytes(), head].concat(),
-        collection.len(),
-    );
+    Some((0..all.len(), write))
+}
+
+/// The same as a reply, and its length.
+pub(super) fn reply_in_parts(
+    all: &Collection<'_>,
+    budget: Option<&Arc<Budget>>,
+) -> Option<(Range<usize>, usize, ElementWriter)> {
+    let (mut checksum, mut one) = (CHECKSUM.digest(), Vec::new());
+    let mut bytes_count = seal_digest(checksum.clone()).len();
+    let (ranks, mut measure) = in_parts(all, budget)?;
+    all.visit(ranks, Direction::Forward, |element| {
+        measure(element, &mut one);
+        bytes_count += one.drain(..).len();
+        true
+    });
+    drop(measure);
+
+    let (ranks, mut write) = in_parts(all, budget)?;
+    let (mut head, mut left_count) = (format!("${bytes_count}\r\n").into_bytes(), ranks.len());
     let writer: ElementWriter = Box::new(move |element, reply| {
         one.clear();
         write(element, &mut one);
@@ -128,19 +151,11 @@ pub(super) fn encode_in_steps(collection: &Collection<'_>) -> (usize, ElementWri
         reply.append_resp(&std::mem::take(&mut head));
         reply.append_resp(&one);
     });
-    (bytes_count, writer)
-}
-
-/// The start of a payload, and what appends an element to it.
-fn begin(collection: &Collection<'_>) -> (Vec<u8>, impl Fn(Element<'_>, &mut Vec<u8>) + use<>) {
-    let (kind, earliest) = (collection.kind(), earliest_in(collection));
-    (head_of(collection, earliest), move |element, out| {
-        write_element(element, kind, earliest, out);
-    })
+    Some((ranks, bytes_count, writer))
 }
 
 /// The deadline that a payload's others are relative to.
-pub(super) fn earliest_in(collection: &Collection<'_>) -> FieldDeadline {
+fn earliest_in(collection: &Collection<'_>) -> FieldDeadline {
     let mut earliest = FieldDeadline::NEVER;
     if collection.earliest().is_set() {
         collection.for_each(|field| earliest = earliest.min(field.deadline));
@@ -148,7 +163,7 @@ pub(super) fn earliest_in(collection: &Collection<'_>) -> FieldDeadline {
     earliest
 }
 
-pub(super) fn head_of(collection: &Collection<'_>, earliest: FieldDeadline) -> Vec<u8> {
+fn head_of(collection: &Collection<'_>, earliest: FieldDeadline) -> Vec<u8> {
     let mut out = Vec::with_capacity(512);
     out.push(match collection.kind() {
         CollectionType::Hash if earliest.is_set() => TIMED_HASH,
@@ -163,7 +178,7 @@ pub(super) fn head_of(collection: &Collection<'_>, earliest: FieldDeadline) -> V
     out
 }
 
-pub(super) fn write_element(
+fn write_element(
     element: Element<'_>,
     kind: CollectionType,
     earliest: FieldDeadline,

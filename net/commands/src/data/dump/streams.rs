@@ -13,24 +13,29 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::Target;
-use fulmar_shard::{Collection, CollectionEdit, Direction};
+use fulmar_shard::{Account, Budget, Buffer, Collection, CollectionEdit, Direction, PartWriter};
 
 use super::collections::{END, array, next_in_listpack};
 use super::forms::STREAMS;
 use super::payload::{Allow, read_number, read_string, write_number, write_text};
 use crate::arguments::Parsed;
 use crate::data::streams::books::{self, Group, Pending};
-use crate::data::streams::entry::Entry;
+use crate::data::streams::entry::{Entry, Templates};
 use crate::data::streams::id::Id;
 use crate::data::streams::stream::{self, Header, Stream};
 
 const DELETED: i64 = 1;
 const SAME_NAMES: i64 = 2;
 const ENTRIES_PER_NODE: usize = 100;
+/// A node that is sent in parts has fewer entries, since it must be in memory as a whole.
+const ENTRIES_PER_SMALL_NODE: usize = 8;
+/// About what a record of a group takes in a payload.
+const GROUP_RECORD_BYTES: usize = 24;
 const LISTPACK_HEADER_BYTES: usize = 6;
 
 const WRONG: CommandError = CommandError::DumpFormat;
@@ -104,14 +109,17 @@ enum Piece {
 
 impl Rest {
     pub(super) fn of(collection: &Collection<'_>) -> Self {
-        let (stream, mut rest, out) = (
-            Stream::new(*collection),
-            Self(VecDeque::new()),
-            &mut vec![STREAMS[1]],
-        );
-        let (header, groups) = (stream.header(), books::groups(&stream));
-        write_number(stream.len().div_ceil(ENTRIES_PER_NODE) as u64, out);
-        rest.push(out, Piece::Entries(stream.entries()));
+        let stream = Stream::new(*collection);
+        let mut rest = Self::behind_entries(&stream);
+        rest.0.push_front(Piece::Entries(stream.entries()));
+        rest.0
+            .push_front(Piece::Bytes(head_of(&stream, ENTRIES_PER_NODE)));
+        rest
+    }
+
+    fn behind_entries(stream: &Stream<'_>) -> Self {
+        let (mut rest, out) = (Self(VecDeque::new()), &mut Vec::new());
+        let (header, groups) = (stream.header(), books::groups(stream));
         write_number(stream.len() as u64, out);
         [header.last_id, stream.first_id(), header.max_deleted_id]
             .into_iter()
@@ -120,7 +128,7 @@ impl Rest {
         write_number(groups.len() as u64, out);
         groups
             .iter()
-            .for_each(|(name, group)| rest.push_group(&stream, (name, group), out));
+            .for_each(|(name, group)| rest.push_group(stream, (name, group), out));
         rest.0.push_back(Piece::Bytes(std::mem::take(out)));
         rest
     }
@@ -138,7 +146,12 @@ impl Rest {
                 Piece::Entries(ranks) | Piece::Pending(_, ranks) | Piece::Owned(ranks)
                     if ranks.start == ranks.end => {}
                 Piece::Entries(ranks) => {
-                    encode_node(&stream, next(ranks), out);
+                    let (ranks, templates) = (next(ranks), stream.templates());
+                    let mut node = Node::new(ranks.len());
+                    stream.visit(ranks, Direction::Forward, |record| {
+                        node.add(record, &templates);
+                    });
+                    node.finish(out);
                     return true;
                 }
                 Piece::Pending(group, ranks) => {
@@ -199,28 +212,87 @@ impl Rest {
     }
 }
 
-fn encode_node(stream: &Stream<'_>, ranks: Range<usize>, out: &mut Vec<u8>) {
-    let (templates, mut pack, mut base) = (stream.templates(), Listpack::default(), None);
-    // No entry is deleted, and the node has no names of its own.
-    [crate::call::length(ranks.len()), 0, 0, 0]
-        .into_iter()
-        .for_each(|number| pack.integer(number));
-    stream.visit(ranks, Direction::Forward, |record| {
+/// [`collections::in_parts`](super::collections::in_parts) for a stream. Its groups are copied at once.
+pub(super) fn in_parts(
+    all: &Collection<'_>,
+    budget: Option<&Arc<Budget>>,
+) -> Option<(Range<usize>, PartWriter)> {
+    let stream = Stream::new(*all);
+    let (entries, templates) = (stream.entries(), stream.templates());
+    if budget.is_some_and(|budget| entries.start * GROUP_RECORD_BYTES > budget.lend_for_parts()) {
+        return None;
+    }
+    let (mut rest, mut tail) = (Rest::behind_entries(&stream), Vec::new());
+    while rest.step(all, &mut tail) {}
+    let tail = Buffer::new(tail, Account::Commands, budget);
+    let mut head = Some(head_of(&stream, ENTRIES_PER_SMALL_NODE));
+    let (mut left_count, mut node) = (entries.len(), None);
+    let write: PartWriter = Box::new(move |record, out| {
+        if let Some(head) = head.take() {
+            out.extend(head);
+        } else {
+            node.get_or_insert_with(|| Node::new(left_count.min(ENTRIES_PER_SMALL_NODE)))
+                .add(&record.name.bytes(), &templates);
+            left_count -= 1;
+        }
+        if let Some(full) = node.take_if(|node| node.left_count == 0) {
+            full.finish(out);
+        }
+        if left_count == 0 {
+            out.extend_from_slice(&tail);
+        }
+    });
+    // The record before the entries stands for the head, since there may be no entry.
+    Some((entries.start - 1..entries.end, write))
+}
+
+fn head_of(stream: &Stream<'_>, entries_per_node: usize) -> Vec<u8> {
+    let mut head = vec![STREAMS[1]];
+    write_number(stream.len().div_ceil(entries_per_node) as u64, &mut head);
+    head
+}
+
+/// A node that is being written.
+struct Node {
+    pack: Listpack,
+    base: Option<Id>,
+    left_count: usize,
+}
+
+impl Node {
+    fn new(entries_count: usize) -> Self {
+        let mut pack = Listpack::default();
+        // No entry is deleted, and the node has no names of its own.
+        for number in [crate::call::length(entries_count), 0, 0, 0] {
+            pack.integer(number);
+        }
+        Self {
+            pack,
+            base: None,
+            left_count: entries_count,
+        }
+    }
+
+    fn add(&mut self, record: &[u8], templates: &Templates) {
         let entry = Entry::decode(record);
-        let (base, count) = (
-            *base.get_or_insert(entry.id),
-            crate::call::length(entry.fields(&templates).count()),
-        );
+        let base = *self.base.get_or_insert(entry.id);
+        let count = crate::call::length(entry.fields(templates).count());
         let [ms, sequence] = [Id::ms, Id::sequence]
             .map(|part| part(entry.id).wrapping_sub(part(base)).cast_signed());
-        [0, ms, sequence, count / 2]
-            .into_iter()
-            .for_each(|number| pack.integer(number));
-        entry.fields(&templates).for_each(|text| pack.text(text));
-        pack.integer(count + 4);
-    });
-    write_text(&base.unwrap_or_default().0.to_be_bytes(), out);
-    write_text(&pack.finish(), out);
+        for number in [0, ms, sequence, count / 2] {
+            self.pack.integer(number);
+        }
+        entry
+            .fields(templates)
+            .for_each(|text| self.pack.text(text));
+        self.pack.integer(count + 4);
+        self.left_count -= 1;
+    }
+
+    fn finish(self, out: &mut Vec<u8>) {
+        write_text(&self.base.unwrap_or_default().0.to_be_bytes(), out);
+        write_text(&self.pack.finish(), out);
+    }
 }
 
 fn read_id(input: &mut &[u8]) -> Parsed<Id> {

@@ -40,11 +40,9 @@ struct Transfer {
     term: Epoch,
     /// The database and the cursor of the next step; `None` at the range's end.
     next: Option<(i32, u64)>,
-    /// The keys of the last step that need a DUMP of their own, and their database.
-    large: Vec<Entry>,
+    /// The keys of the last step that need commands of their own, and their database.
+    large: Vec<LargeKey>,
     database: i32,
-    /// The arguments for the next part of the last of them, if its DUMP has found no memory.
-    next_part: Option<[i64; 2]>,
     /// The cluster at the start.
     first_view: Option<Arc<ClusterView>>,
     /// As the primary of this term has told it.
@@ -56,6 +54,12 @@ struct Transfer {
     /// `None` after progress, so that waiting for the client does not count.
     deadline: Option<Time>,
     flagged_count: i64,
+}
+
+struct LargeKey {
+    entry: Entry,
+    /// The cursor of its next part; `None` for a DUMP, which takes more memory but can be repeated.
+    next_part: Option<i64>,
 }
 
 pub(super) fn begin(
@@ -100,7 +104,6 @@ pub(super) fn begin(
         next: Some((0, 0)),
         large: Vec::new(),
         database: 0,
-        next_part: None,
         first_view: view.map(|view| Arc::clone(&view.cluster)),
         swaps_count: None,
         part: None,
@@ -119,6 +122,7 @@ impl Job for Transfer {
         _: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
+        let room = context.dispatcher.process().budget.lend_for_parts();
         if self.part.is_some() || context.output.is_full() {
             return Err(Event::Reply.into());
         } else if self.send(context.output.writer()) {
@@ -135,7 +139,7 @@ impl Job for Transfer {
             }
             Some(_) if now < self.not_before => return Err(Event::Tick.into()),
             Some(&range) => {
-                return Err(match self.advance(range, client, context) {
+                return Err(match self.advance(range, room, client, context) {
                     Ok(()) => Event::Step,
                     Err(Halt::Wait(event)) if event != Event::Cluster => event,
                     Err(_) => Event::Tick,
@@ -188,10 +192,11 @@ impl Transfer {
         }
     }
 
-    /// Takes an answer, or asks for the next.
+    /// Takes an answer, or asks for the next. `room` is the size of the largest key that may be copied as a whole.
     fn advance(
         &mut self,
         range: Range,
+        room: usize,
         client: &mut Client,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
@@ -205,13 +210,16 @@ impl Transfer {
         if self.is_lost(range, context) || is_new_term && self.is_within_key() {
             self.give_up("keys were lost with their node, or moved while they were read");
             return Ok(());
+        } else if self.has_new_sole_primary(context) {
+            self.give_up("the primary has changed, and may have swapped databases unnoticed");
+            return Ok(());
         } else if is_new_term {
             (self.next, self.large, self.answer) = (Some((0, 0)), Vec::new(), None);
-            (self.next_part, self.swaps_count) = (None, None);
+            self.swaps_count = None;
         }
         if let Some(answer) = self.answer.take() {
             let deadline = self.deadline.take();
-            if self.take(&answer, deadline).is_none() {
+            if self.take(&answer, room).is_none() {
                 // A part can't be asked for again.
                 self.deadline = if self.is_within_key() {
                     Some(Time(0))
@@ -219,16 +227,16 @@ impl Transfer {
                     deadline
                 };
                 self.not_before = context.now().plus_ms(RETRY_MS);
-                self.next_part = None;
             }
-        } else if let Some(key) = self.large.last().map(|entry| entry.key.clone()) {
-            match self
-                .next_part
-                .map(|both| both.map(|number| number.to_string().into_bytes()))
-            {
-                Some([id, earliest]) => self.ask(
+        } else if let Some(large) = self.large.last() {
+            let key = large.entry.key.clone();
+            match large.next_part.map(|cursor| cursor.to_string()) {
+                Some(cursor) => self.ask(
                     owner,
-                    (DUMP_PART, &[b"CLUSTER", b"DUMPPART", &key, &id, &earliest]),
+                    (
+                        DUMP_PART,
+                        &[b"CLUSTER", b"DUMPPART", &key, cursor.as_bytes()],
+                    ),
                     client,
                     context,
                 )?,
@@ -252,7 +260,22 @@ impl Transfer {
     }
 
     fn is_within_key(&self) -> bool {
-        self.next_part.is_some_and(|[id, _]| id != 0)
+        self.large
+            .last()
+            .and_then(|key| key.next_part)
+            .is_some_and(|cursor| cursor != 0)
+    }
+
+    fn has_new_sole_primary(&self, context: &Context<'_, '_>) -> bool {
+        let first = self
+            .first_view
+            .as_ref()
+            .and_then(|view| view.topology().sole_primary());
+        first
+            != context
+                .dispatcher
+                .view()
+                .and_then(|view| view.topology().sole_primary())
     }
 
     /// Whether a range has failed over to a node that had no copy at the start.
@@ -289,50 +312,38 @@ impl Transfer {
         Ok(())
     }
 
-    /// `None` if it has to be asked for again. `deadline` stays unless there is progress.
-    fn take(&mut self, answer: &Reply, deadline: Option<Time>) -> Option<()> {
+    /// `None` if it has to be asked for again.
+    fn take(&mut self, answer: &Reply, room: usize) -> Option<()> {
         let Reply::Bytes(bytes) = answer else {
             "a node does not answer".clone_into(&mut self.failure);
             return None;
         };
         let mut rest = &bytes[..];
         match next_token(&mut rest)? {
-            Token::Array(_) if self.next_part.is_some() => self.take_part(rest),
-            Token::Error(text)
-                if text.starts_with(b"OOM")
-                    && !self.large.is_empty()
-                    && self.next_part.is_none() =>
-            {
-                self.next_part = Some([0, 0]);
-                self.deadline = deadline;
-                Some(())
+            Token::Array(_) if self.large.is_empty() => self.take_step(rest, room),
+            Token::Array(_) => self.take_part(rest),
+            Token::Bulk(payload) => {
+                self.writer.add(&self.large.last()?.entry, payload).ok()?;
+                self.large.pop().map(drop)
             }
-            Token::Array(_) => self.take_step(rest),
-            Token::Bulk(payload) => self
-                .writer
-                .add(self.large.last()?, payload)
-                .ok()
-                .and_then(|_| self.large.pop())
-                .map(drop),
             Token::Error(text) => {
                 self.failure = String::from_utf8_lossy(text).into();
+                // The key has changed since its step, so the other way may work.
+                let key = self.large.last_mut()?;
+                match key.next_part {
+                    None if text.starts_with(b"OOM") => key.next_part = Some(0),
+                    Some(0) if text.starts_with(b"ERR") => key.next_part = None,
+                    _ => {}
+                }
                 None
             }
             // It was deleted meanwhile.
-            _ => {
-                self.next_part = None;
-                self.large.pop().map(drop)
-            }
+            _ => self.large.pop().map(drop),
         }
     }
 
     fn take_part(&mut self, mut rest: &[u8]) -> Option<()> {
-        let [
-            Some(Token::Integer(id)),
-            Some(Token::Integer(earliest)),
-            Some(Token::Bulk(bytes)),
-        ] = tokens(&mut rest)
-        else {
+        let [Some(Token::Integer(cursor)), Some(Token::Bulk(bytes))] = tokens(&mut rest) else {
             return None;
         };
         let is_wanted = if self.is_within_key() {
@@ -340,16 +351,16 @@ impl Transfer {
         } else {
             let (&form, content) = bytes.split_first()?;
             self.writer
-                .add_content(self.large.last()?, form, content)
+                .add_content(&self.large.last()?.entry, form, content)
                 .ok()?
                 != Written::Before
         };
-        self.next_part = (is_wanted && id != 0).then_some([id, earliest]);
-        self.large.pop_if(|_| self.next_part.is_none());
+        self.large.last_mut()?.next_part = Some(cursor);
+        self.large.pop_if(|_| !is_wanted || cursor == 0);
         Some(())
     }
 
-    fn take_step(&mut self, mut rest: &[u8]) -> Option<()> {
+    fn take_step(&mut self, mut rest: &[u8], room: usize) -> Option<()> {
         let [
             Some(Token::Integer(cursor)),
             Some(Token::Integer(database)),
@@ -377,7 +388,13 @@ impl Transfer {
             };
             match value {
                 Token::Bulk(payload) => _ = self.writer.add(&entry, payload).ok()?,
-                _ => self.large.push(entry),
+                size => {
+                    let fits = matches!(size, Token::Integer(bytes) if bytes.unsigned_abs() <= room as u64);
+                    self.large.push(LargeKey {
+                        entry,
+                        next_part: (!fits).then_some(0),
+                    });
+                }
             }
         }
         self.flagged_count = self.flagged_count.saturating_add(flagged_count);
