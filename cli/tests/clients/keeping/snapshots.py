@@ -322,3 +322,20 @@ def an_unchanged_server_writes_none_and_its_last_stays_young(context):
         equal(file.stat().st_mtime_ns, written, "the time of the file")
     with crashing(context, **options) as server, loaded(server.port) as link:
         equal((link.ok("SELECT", 1), link.ok("GET", "key")), (b"OK", b"1"), "after a crash")
+
+
+@check(timeout=60, **ONCE)
+def a_scan_outlasts_a_restart(context):
+    """With more shards, as many, and fewer."""
+    folder, keys = tempfile.mkdtemp(), {b"key:%d" % number for number in range(2_000)}
+    cursor, found = None, []
+    for shards in (2, 3, 3, 1):
+        with crashing(context, snapshot_dir=folder, shards=shards) as server, loaded(server.port) as link:
+            if cursor is None:
+                send_all(link, [("SET", key, 1) for key in keys])
+            while cursor != b"0":
+                cursor, more = link.ok("SCAN", cursor or 0, "COUNT", 100)
+                found += more
+            equal(len(keys - set(found)), 0, f"keys missed with {shards} shards")
+            cursor, found = link.ok("SCAN", 0, "COUNT", 500)
+            link.ok("SAVE")

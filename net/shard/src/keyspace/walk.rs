@@ -7,7 +7,7 @@ use fulmar_protocol::CommandError;
 
 use super::{Keyspace, Value};
 use crate::change::end_flush;
-use crate::{Database, MemcachedCounter, RangeCursor, Time};
+use crate::{Database, MemcachedCounter, RangeCursor, SHARDS_COUNT_MAX, Time};
 
 /// The number of items that a walk reads from the engine at a time.
 const WALK_ITEMS: usize = 1_024;
@@ -20,16 +20,23 @@ const MEMBER_BITS: u32 = 8;
 
 const _: () = assert!(MEMBERS_MAX <= 1 << MEMBER_BITS);
 
+/// The bits of a shard's cursor.
+const SHARD_CURSOR_BITS: u32 = 42;
+
+// Bit 52 marks a `RangeCursor`.
+const _: () = assert!(SHARDS_COUNT_MAX <= 1 << (52 - SHARD_CURSOR_BITS));
+
 /// The part of a SCAN that one node executes.
 ///
 /// ```text
 ///                                                 one node: b = 0, cluster: b = 8
 ///  63      b+42 b+41                 b b-1      0
 /// +------------+----------------------+----------+
-/// | 0          | cursor of the shard  | member   |   0: the start of member 0, and the end of all
+/// | last shard | cursor of the shard  | member   |   0: the start of member 0, and the end of all
 /// +------------+----------------------+----------+
 /// ```
-/// The shard is the home of the range in its cursor.
+/// The shard is the home of the range in its cursor. So the order of keys depends on the number of shards, and a single
+/// server starts over if a restart has changed the index of its last shard. In a cluster that field is 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScanPart {
     bits: u32,
@@ -193,7 +200,14 @@ impl Keyspace<'_> {
         let (visible, role, database) =
             (self.shards.visible(), self.shards.role(), self.database());
         let mut found = KeyList::default();
-        let mut engine_cursor = cursor >> part.bits;
+        let last_shard = match self.shards.at(0).replication().is_some() {
+            true => 0,
+            false => self.shards.count() as u64 - 1,
+        };
+        let mut engine_cursor = match cursor >> part.bits {
+            own if own >> SHARD_CURSOR_BITS == last_shard => own % (1 << SHARD_CURSOR_BITS),
+            _ => 0,
+        };
         let range = Range::from_index(range_of_cursor(engine_cursor));
         // A cursor that was made up can point to any place.
         let home = range.map_or(visible.end, |range| self.shards.homes().home(range).index());
@@ -224,7 +238,9 @@ impl Keyspace<'_> {
             engine_cursor = self.own_cursor(index, cursor_of_range(1));
         }
         let next = match part.member + 1 {
-            _ if index < visible.end => engine_cursor << part.bits | part.member,
+            _ if index < visible.end => {
+                (last_shard << SHARD_CURSOR_BITS | engine_cursor) << part.bits | part.member
+            }
             next if next < part.members_count => next,
             _ => 0,
         };
