@@ -140,6 +140,20 @@ def reads_without_touching(context):
             require((reader.call("GET", "read") is not None) == stays, f"NO-TOUCH {mode}")
 
 
+@check(timeout=30, shards=(1, 4), only="fulmar")
+def a_short_pause_ends_on_time(context):
+    """If pauses ended only at the server's ticks, five in a row would take at least 0.4 s."""
+    with context.serve() as server, Connection(server.port) as link:
+        def is_on_time():
+            start = time.monotonic()
+            for _ in range(5):
+                link.send(encode("CLIENT", "PAUSE", 10) + encode("GET", "a"))
+                require((link.reply(), link.reply()) == (b"OK", None), "the pause ends by itself")
+            return time.monotonic() - start < 0.2
+
+        wait_until(is_on_time, 15, "five pauses of 10 ms take under 0.2 s")
+
+
 if __name__ == "__main__":
     import run
 

@@ -1,5 +1,6 @@
 //! Checks whether a client may send a command now: by its user's rights and rates, its subscriptions, loading and CLIENT PAUSE.
 
+use fulmar_cluster::Time;
 use fulmar_commands::table::lookup;
 use fulmar_commands::table::{CommandId, CommandSpec, Flags, Group, Scope};
 use fulmar_protocol::CommandError;
@@ -10,6 +11,7 @@ use crate::admin::{is_queued, permit, sentinel};
 use crate::client::state::ClientState;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Event};
+use crate::dispatch::waits::Wake;
 use crate::forward::gather::SELECT;
 
 /// A longer transaction is not searched for SELECT again with each command.
@@ -122,14 +124,15 @@ impl Client {
         Ok(())
     }
 
-    /// Whether CLIENT PAUSE applies to this command.
+    /// Whether CLIENT PAUSE applies to this command. If so, the core wakes its clients when the pause ends.
     fn is_held_up(
         &mut self,
         spec: &CommandSpec,
         args: &[&[u8]],
-        dispatcher: &Dispatcher<'_>,
+        dispatcher: &mut Dispatcher<'_>,
     ) -> bool {
-        let Some((_, only_writes)) = dispatcher.process().clients.paused(dispatcher.now()) else {
+        let Some((until, only_writes)) = dispatcher.process().clients.paused(dispatcher.now())
+        else {
             self.restrict(dispatcher);
             return false;
         };
@@ -141,7 +144,11 @@ impl Client {
         };
         let is_exec = spec.id == CommandId::EXEC;
         let writes = is_write(spec, args) || is_exec && self.transaction.any_queued(is_write);
-        !is_exempt && (!only_writes || writes)
+        let is_paused = !is_exempt && (!only_writes || writes);
+        if is_paused {
+            dispatcher.waits.wake_by(Wake::Tick, Time(until.0));
+        }
+        is_paused
     }
 
     /// The first attempt of a request that must be admitted.
