@@ -263,3 +263,14 @@ def a_remembered_count_follows_each_write(context):
             reader.ok("READONLY")
         change_and_count(link, readers)
         cluster.verify()
+
+
+@check(timeout=10, shards=(2,))
+def only_large_sets_keep_the_sign_of_zero(context):
+    with context.serve() as server, Connection(server.port) as link:
+        for count, want in ((1, b"0"), (200, b"-0")):
+            link.ok("DEL", "added")
+            link.ok("ZADD", "added", *(word for member in range(1, count + 1) for word in ("-0", member)), 0, "plus")
+            link.ok("ZUNIONSTORE", "negated", 1, "added", "WEIGHTS", -1)
+            got = [link.ok("ZSCORE", "added", count), link.ok("ZSCORE", "negated", "plus")]
+            require(got == [want, want], f"{count + 1} members: {got}")

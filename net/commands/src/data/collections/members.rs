@@ -5,6 +5,7 @@ use fulmar_shard::Target;
 use fulmar_shard::{Direction, Element, Expiry, Keyspace, Purpose, Value, ValueSink};
 
 use super::reply::Shown;
+use super::score::encode_score;
 use super::*;
 use crate::data::steps::{AHEAD_COUNT, Pause, TextId, Texts, key_of_text};
 
@@ -244,7 +245,8 @@ impl Members {
             |new| {
                 new.edit(|edit| edit.reserve(self.len()))?;
                 new.for_each(self.iter(), |edit, (name, score)| {
-                    edit.append(name, &score.to_le_bytes()[..score_bytes])
+                    let bytes = encode_score(score, || edit.view().is_packed());
+                    edit.append(name, &bytes[..score_bytes])
                 })?;
                 self.free(new.keys)
             },

@@ -1,4 +1,4 @@
-//! Scores as text.
+//! Scores as text and as bytes.
 
 use fulmar_protocol::CommandError;
 pub(super) use fulmar_protocol::command::double::with_text;
@@ -21,6 +21,15 @@ pub(super) fn bound(text: &[u8]) -> Option<f64> {
         [] => Some(0.0),
         _ => (std::str::from_utf8(text).ok()?.parse().ok()).filter(|end: &f64| end.is_infinite()),
     })
+}
+
+/// The bytes that a sorted set stores. As in Redis, only a large one keeps the sign of a zero.
+#[inline]
+pub(super) fn encode_score(score: f64, is_packed: impl FnOnce() -> bool) -> [u8; 8] {
+    match score == 0.0 && is_packed() {
+        true => [0; 8],
+        false => score.to_le_bytes(),
+    }
 }
 
 #[inline]

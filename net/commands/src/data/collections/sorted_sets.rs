@@ -8,7 +8,7 @@ use super::pop::{End, pop_from_first};
 use super::random::reply_random;
 use super::reply::{Shown, reply_from};
 use super::scan::scan;
-use super::score::{reply_score, score};
+use super::score::{encode_score, reply_score, score};
 use super::sets::reply_for_each_name;
 use super::*;
 use crate::arguments::is;
@@ -135,7 +135,8 @@ impl Adding {
                 }
             }
         }
-        Ok(Some((edit.put(member, &score.to_le_bytes())?, score)))
+        let bytes = encode_score(score, || edit.view().is_packed());
+        Ok(Some((edit.put(member, &bytes)?, score)))
     }
 }
 
