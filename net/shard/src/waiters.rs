@@ -216,11 +216,13 @@ impl Queue {
     }
 
     fn is_unused(&self) -> bool {
-        self.places.is_empty()
-            && self
-                .arrivals
-                .as_ref()
-                .is_none_or(|count| Arc::strong_count(count) == 1)
+        self.places.is_empty() && !self.is_destination()
+    }
+
+    fn is_destination(&self) -> bool {
+        self.arrivals
+            .as_ref()
+            .is_some_and(|count| Arc::strong_count(count) > 1)
     }
 
     fn note_news(&mut self) {
@@ -346,6 +348,13 @@ impl Waiters {
             )
         });
         self.joined_count += 1;
+    }
+
+    /// Whether a waiter will move its element to `key`.
+    pub(crate) fn is_destination(&self, key: &Key<'_>) -> bool {
+        self.queues
+            .find(key.hash(), |queue| queue.is_of(key))
+            .is_some_and(Queue::is_destination)
     }
 
     /// A waiter has found nothing. It keeps its place if it has one.

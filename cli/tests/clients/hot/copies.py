@@ -169,3 +169,20 @@ def copied_reads_count_as_hits_and_as_uses(context):
             require(reader.ok("GET", "hot") and reader.ok("GET", "hot"), "the hot key was evicted")
         calls = reader.ok("INFO", "commandstats").partition(b"cmdstat_get:calls=")[2].partition(b",")[0]
         wait_until(lambda: b"keyspace_hits:%b\r" % calls in reader.ok("INFO", "stats"), 5, f"all {calls} reads are hits")
+
+
+@check(timeout=60, **ONCE)
+def a_blocked_move_is_seen_after_its_push(context):
+    with owner_and_holder(context, "single") as (server, worker, _, link):
+        read = ("LLEN", "done")
+        link.ok("RPUSH", "done", 0)
+        heat(server, link, read)
+        for count in range(2, 6):
+            worker.send(encode("BLMOVE", "todo", "done", "LEFT", "RIGHT", 0))
+            wait_until(lambda: b"blocked_clients:1" in link.ok("INFO", "clients"), 5, "the worker waits")
+            for _ in range(20):
+                frames(link, [read] * 10)
+                time.sleep(0.01)
+            equal(frames(link, [("MULTI",), ("RPUSH", "todo", 1), ("EXEC",), read])[-1], b":%d\r\n" % count, "the length")
+            worker.reply()
+        heat(server, link, read)

@@ -424,6 +424,10 @@ impl Shard {
 
     /// Until when a key stays as it is unless it is written, and whether it exists. `None` if its reads must reach the shard.
     fn stays_until(&self, key: &Key<'_>, now: Now) -> Option<(Time, bool)> {
+        // A push to another key changes it, and that push revokes none of its leases.
+        if self.consumers.waiters.is_destination(key) {
+            return None;
+        }
         let Some(item) = self.cache.peek_any(key, now.time) else {
             return self.leases.allows_missing.then_some((Time::NEVER, false));
         };
