@@ -223,11 +223,17 @@ impl Clients {
     }
 
     /// The same for the clients that have lost their user, or the right to a subscription.
+    /// The users' generation must have changed, so that no killed client begins another command.
     pub(crate) fn kill_revoked(&self, users: &Users) {
-        for entry in self.entries() {
+        let entries: Vec<_> = lock(&self.entries).values().cloned().collect();
+        for entry in entries {
             let user = Arc::clone(&lock(&entry.state).user);
             if entry.renewed(&user, users).is_none() {
                 entry.is_killed.store(true, Ordering::Relaxed);
+                // It is busy once more while its core closes it, and must not be listed again then.
+                if !entry.is_busy.load(Ordering::Relaxed) {
+                    self.unregister(entry.id);
+                }
             }
         }
     }

@@ -127,7 +127,10 @@ pub(crate) fn apply(kind: &[u8], text: &[u8], from: NodeId, context: &mut Contex
             .answer(&command, &mut Encoder::new(unused, RespVersion::Resp2));
     };
     match [kind, text] {
-        [USERS, text] => return process.access.merge(text),
+        [USERS, text] => {
+            process.access.merge(text);
+            return process.clients.kill_revoked(&process.access.users());
+        }
         [SHARES, text] => {
             process.merge_shares(text);
             return process.budget.settle(context.tokens);
