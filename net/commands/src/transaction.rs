@@ -69,8 +69,8 @@ pub trait Replay<Shards> {
         reply: &mut dyn ValueSink,
     ) -> Outcome;
 
-    /// Whether a queued command on data can be executed without waiting.
-    fn is_ready(
+    /// Prepares the shards for a queued command on data; true if it can be executed without waiting.
+    fn prepare(
         &mut self,
         spec: &CommandSpec,
         args: &[&[u8]],
@@ -671,7 +671,7 @@ impl Transaction {
                     Err(error) => fail(&error, reply),
                 },
                 (Ok(()), _) => {
-                    let is_ready = replay.is_ready(queued.spec, &args, shards, now);
+                    let is_ready = replay.prepare(queued.spec, &args, shards, now);
                     let mut outcome = match is_ready {
                         true => execute(queued.spec, &argv, chains, shards, now, reply),
                         false => Outcome::TakesLong,

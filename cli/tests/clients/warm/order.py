@@ -161,3 +161,18 @@ def an_export_is_no_use(context):
         require_ages(link, ages, "at the primaries")
         cluster.nodes[1].terminate()
         require_ages(link, ages, "at the former replica")
+
+
+@check(timeout=60, **ONCE)
+def no_touch_covers_transactions_and_all_nodes(context):
+    with Cluster(context, 2) as cluster, cluster.nodes[0].connect() as link:
+        keys = [cluster.key_of(node) for node in cluster.nodes]
+        link.ok("SET", "model", 1)
+        dump = link.ok("DUMP", "model")
+        for mode, name, age in ("ON", "MGET", DAY), ("OFF", "MGET", 0), ("ON", "TOUCH", 0):
+            link.ok("CLIENT", "NO-TOUCH", mode)
+            for commands in [("MULTI",), (name, *keys), ("EXEC",)], [(name, *keys)], [(name, *[key] * 1_100) for key in keys]:
+                link.ok("DEL", *keys)
+                send_all(link, [("RESTORE", key, 0, dump, "IDLETIME", DAY) for key in keys])
+                frames(link, commands)
+                require_ages(link, dict.fromkeys(keys, age), f"NO-TOUCH {mode}, {commands!s:.80}")

@@ -163,6 +163,7 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         forward.user.clone(),
     );
     (client.state.write_id, client.state.database) = (forward.write_id, forward.database);
+    client.state.is_no_touch = forward.is_untouched;
     let Destination {
         connection,
         target,

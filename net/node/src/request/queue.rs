@@ -134,6 +134,11 @@ impl Client {
             );
             context.output.replies().append_all(reply);
         }
+        if self.state.is_no_touch {
+            context
+                .tokens
+                .for_each(|shard| shard.leave_untouched(false));
+        }
         if holds_writes {
             context.tokens.for_each(|shard| shard.log_held_writes(now));
         }
@@ -231,6 +236,10 @@ impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
             ));
             return Outcome::Failed;
         }
+        // This command may turn it off.
+        if self.state.is_no_touch {
+            shards.tokens.for_each(|shard| shard.leave_untouched(false));
+        }
         let user = Arc::clone(&self.state.user);
         let client = (&mut *self.state, self.registration, &mut *self.news);
         let outcome = answer_on_node(
@@ -273,13 +282,18 @@ impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
     }
 
     /// A script fetches its strings by itself.
-    fn is_ready(
+    fn prepare(
         &mut self,
         spec: &CommandSpec,
         args: &[&[u8]],
         shards: &mut HeldShards<'_, '_>,
         now: Now,
     ) -> bool {
+        if self.state.is_no_touch {
+            shards
+                .tokens
+                .for_each(|shard| shard.leave_untouched(spec.id != CommandId::TOUCH));
+        }
         spec.scope == Scope::Script || shards.fetch_missing(spec, args, now.time) == Fetched::All
     }
 

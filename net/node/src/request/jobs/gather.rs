@@ -190,6 +190,7 @@ impl Gathering {
                         .send_part(context.id, number, command, |forward| {
                             forward.user = client.script_user().filter(|_| part.has_script);
                             forward.database = client.state.database;
+                            forward.is_untouched = client.state.is_no_touch;
                             forward.due_by(self.gather.deadline());
                         });
                 }

@@ -2,7 +2,7 @@
 
 use fulmar_cluster::{Epoch, Time};
 use fulmar_commands::SlicedCommand;
-use fulmar_commands::table::Merge;
+use fulmar_commands::table::{CommandId, Merge};
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Outcome, ShardMask};
 
@@ -143,9 +143,14 @@ impl Slices {
         }
         let walked_bytes = sliced.is_walking().then(|| sliced.heap_bytes());
         let mut shards = client.shards(context.tokens, dispatcher);
+        let is_untouched = client.state.is_no_touch && spec.id != CommandId::TOUCH;
+        shards
+            .tokens
+            .for_each(|shard| shard.leave_untouched(is_untouched));
         let is_over = with_sink(form, context.output.replies(), |sink| {
             sliced.step(&mut shards, dispatcher.now(), sink)
         });
+        shards.tokens.for_each(|shard| shard.leave_untouched(false));
         self.us += dispatcher.host().clock_us().saturating_sub(since_us);
         if !is_over {
             if let Some(before) = walked_bytes {

@@ -631,6 +631,7 @@ impl InboundNodeSession {
             let mut client = Client::unlisted(origin, context.dispatcher);
             client.stand_in(origin, false, user);
             (client.state.write_id, client.state.database) = (write_id, database);
+            client.state.is_no_touch = options.is_untouched;
             client.transaction =
                 Transaction::of(commands.into_iter(), context.dispatcher.placement())?;
             return client.attempt(&mut Request::exec(chains, forwarded.form()), context);
