@@ -93,3 +93,21 @@ def random_pipelines(context):
                                       + "\n".join(map(str, history[which][-30:])))
             total += len(burst)
     context.note(f"{total} commands, seed {context.seed}")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def rights_change_inside_multi(context):
+    with context.serve_referee() as referee, Cluster(context, 2) as cluster:
+        writes = [("INCR", cluster.key_of(node)) for node in cluster.nodes]
+        for change in ("AUTH reader wrong", "AUTH secret", "ACL SETUSER reader -get", "ACL SETUSER writer -incr nonsense",
+                       "AUTH reader secret", "HELLO 2 AUTH reader secret", "ACL SETUSER writer -incr"):
+            replies = []
+            for port in referee.port, cluster.nodes[0].port:
+                with Connection(port) as link:
+                    link.ok("ACL", "SETUSER", "reader", "on", ">secret", "~*", "+@all", "-incr")
+                    link.ok("ACL", "SETUSER", "writer", "on", ">secret", "~*", "+@all")
+                    for args in ("AUTH", "writer", "secret"), ("MULTI",), *writes, change.split(), *writes:
+                        link.ok(*args)
+                    reply = link.call("EXEC")
+                    replies.append([str(one).split()[0] for one in reply[:2] + reply[3:]])
+            require(replies[0] == replies[1], f"{change}: want {replies[0]}, got {replies[1]}")

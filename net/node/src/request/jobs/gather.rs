@@ -3,9 +3,12 @@
 //! The other nodes' parts come first, unless a push or a watched key needs another order. So a message follows the writes of its
 //! transaction, and nothing has happened here if they are all refused.
 
+use std::sync::Arc;
+
 use fulmar_commands::Transaction;
-use fulmar_commands::server::ScriptCommand;
-use fulmar_commands::table::{CommandId, Keys, Scope};
+use fulmar_commands::acl::{User, Users};
+use fulmar_commands::server::{AclCommand, ConnectionCommand, ScriptCommand};
+use fulmar_commands::table::{CommandId, Handler, Keys, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::command::number::parse_i64;
@@ -15,6 +18,7 @@ use fulmar_shard::{Database, Databases};
 
 use super::retry::Retry;
 use super::watching::{Guards, Sequel};
+use crate::client::state::ClientState;
 use crate::cluster::route::ClusterRoute;
 use crate::dispatch::fanout::Subcommand;
 use crate::dispatch::halt::{Attempt, Event, Halt};
@@ -247,6 +251,31 @@ fn last_selected(queue: &Transaction, databases: Databases) -> Option<Database> 
         .last()
 }
 
+/// The user that a client will have after a command, if that may change it. Only the caller's copy of `users` is edited.
+fn user_after(
+    command: &ConnectionCommand<'_>,
+    before: &User,
+    users: &mut Arc<Users>,
+) -> Option<Arc<User>> {
+    let (name, password) = match *command {
+        ConnectionCommand::Acl(AclCommand::SetUser { name, rules }) => {
+            Arc::make_mut(users).set(name, rules).ok()?;
+            return users.get(before.name()).cloned();
+        }
+        ConnectionCommand::Hello { auth, .. } => auth?,
+        ConnectionCommand::Auth {
+            user: Some(name),
+            password,
+        } => (name, password),
+        ConnectionCommand::Auth {
+            user: None,
+            password,
+        } if !users.default_user().takes_any_password() => (users.default_user().name(), password),
+        _ => return None,
+    };
+    users.authenticate(name, password).cloned()
+}
+
 impl Client {
     #[cold]
     #[inline(never)]
@@ -382,7 +411,21 @@ impl Client {
         context: &Context<'_, '_>,
     ) -> Attempt {
         let (dispatcher, mut texts_bytes, mut is_asked) = (&*context.dispatcher, 0, false);
+        // Changes of rights are executed last, with this node's part, but must hold for the commands behind them.
+        let (mut changed, mut users) = (None::<ClientState>, None);
         for (spec, args) in transaction.commands() {
+            if let Handler::Server(parse) = spec.handler
+                && let Ok(command) = parse(&args)
+            {
+                let users = users.get_or_insert_with(|| dispatcher.process().access.users());
+                let before = &changed.as_ref().unwrap_or(&*self.state).user;
+                if before.check(spec, &args).is_ok()
+                    && let Some(user) = user_after(&command, before, users)
+                {
+                    changed.get_or_insert_with(|| (*self.state).clone()).user = user;
+                }
+            }
+            let state = changed.as_ref().unwrap_or(&*self.state);
             if spec.id == CommandId::SCRIPT_LOAD {
                 // Commands behind it may need it before this node's part is executed.
                 let (load, unused) = (ScriptCommand::Load { text: args[2] }, &mut Vec::new());
@@ -391,7 +434,7 @@ impl Client {
                     .answer(&load, &mut Encoder::new(unused, self.state.version()));
             }
             if spec.is_on_data()
-                && let Err(error) = permit_queued((spec, &args), &self.state, dispatcher)
+                && let Err(error) = permit_queued((spec, &args), state, dispatcher)
             {
                 gather.add_refused(spec, &error);
                 continue;
