@@ -68,7 +68,9 @@ pub struct Budget {
     starving_at: AtomicU64,
     /// When a read last went on although there was no memory for its leases.
     leased_late_at: AtomicU64,
-    /// Until when reads are known to wait for that.
+    /// When the oldest of the reads that have asked since then began to wait.
+    late_read_since: AtomicU64,
+    /// Until when reads are known to wait for memory for their leases.
     leases_awaited_until: AtomicU64,
     /// What long replies have borrowed, and whether one has done so since the last tick.
     loan: AtomicUsize,
@@ -107,6 +109,7 @@ impl Budget {
             starving_at: AtomicU64::new(0),
             leases_awaited_until: AtomicU64::new(0),
             leased_late_at: AtomicU64::new(0),
+            late_read_since: AtomicU64::new(u64::MAX),
             in_transit: AtomicUsize::new(0),
             loan: AtomicUsize::new(0),
             is_loan_new: AtomicBool::new(false),

@@ -393,16 +393,23 @@ impl Budget {
         false
     }
 
-    /// Reads that have waited long go on one by one. All at once would exceed the fixed base.
+    /// Reads that have waited long go on one by one, the oldest first. All at once would exceed the fixed base.
     pub(super) fn may_lease_late(&self, transit: &Transit, now: Time) -> bool {
-        let take_turn = |last| (now.0 >= last + TURN_MS).then_some(now.0);
-        transit
-            .waits_since
-            .is_some_and(|at| now.0 >= at.0 + WAIT_MS_MAX)
-            && self
-                .leased_late_at
-                .fetch_update(Relaxed, Relaxed, take_turn)
-                .is_ok()
+        let Some(Time(since)) = transit.waits_since.filter(|at| now.0 >= at.0 + WAIT_MS_MAX) else {
+            return false;
+        };
+        // The oldest may have left, so the turn is kept for it only for a while.
+        let is_oldest = since <= self.late_read_since.fetch_min(since, Relaxed);
+        let interval_ms = if is_oldest { TURN_MS } else { 2 * TURN_MS };
+        let take_turn = |last| (now.0 >= last + interval_ms).then_some(now.0);
+        let has_turn = self
+            .leased_late_at
+            .fetch_update(Relaxed, Relaxed, take_turn)
+            .is_ok();
+        if has_turn {
+            self.late_read_since.store(u64::MAX, Relaxed);
+        }
+        has_turn
     }
 
     /// Prepares for the next part of a value of `len` bytes that is received into a shard.

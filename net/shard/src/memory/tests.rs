@@ -162,3 +162,21 @@ fn reads_that_have_waited_long_for_leases_go_on_one_by_one() {
     let goes_on = [4_999, 5_000, 5_001, 5_200].map(|ms| budget.may_lease_late(&transit, Time(ms)));
     assert_eq!(goes_on, [false, true, false, true]);
 }
+
+#[test]
+fn the_read_that_has_waited_longest_for_leases_goes_first() {
+    let budget = Budget::new(64 << 20, 1, Eviction::Never);
+    let goes_on = |since, now| {
+        let mut transit = Transit::default();
+        transit.waits_since = Some(Time(since));
+        budget.may_lease_late(&transit, Time(now))
+    };
+    let (mut waiting, mut served) = (vec![40, 30, 20, 10, 0], Vec::new());
+    for now in 5_000..6_000 {
+        // One client leaves just before its turn.
+        waiting.retain(|&since| (since, now) != (30, 5_500));
+        let going = waiting.extract_if(.., |since| goes_on(*since, now));
+        served.extend(going.map(|since| (since, now)));
+    }
+    assert_eq!(served, [(0, 5_000), (10, 5_200), (20, 5_400), (40, 5_800)]);
+}
