@@ -8,7 +8,7 @@ from checks import check
 from cluster import Cluster
 from harness import require
 from limit.full_memory import pipeline
-from resp import Connection, ErrorReply
+from resp import Connection, ErrorReply, encode
 
 ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
 POLICIES = ("noeviction", "allkeys-lru", "allkeys-s3-fifo", "volatile-lru", "volatile-ttl")
@@ -180,6 +180,28 @@ def a_full_server_is_drained(context):
             ids = [entry[0] for entry in batch[0][1]]
             require(link.ok("XACK", "jobs", "g", *ids) == link.ok("XDEL", "jobs", *ids) == len(ids), "a batch")
         require(link.ok("XLEN", "jobs") == 0, "jobs are left")
+
+
+@check(timeout=60, **{**ONCE, "shards": (4,)})
+def a_rename_is_whole_beside_a_script_that_takes_all_memory(context):
+    """In some rounds they have different cores and shards."""
+    script = """local function now() local time = redis.call('time') return time[1] + time[2] / 1e6 end
+        local element, stop = string.rep('e', 8000), now() + 0.1
+        while now() < stop do redis.pcall('rpush', KEYS[1], element) end
+        redis.call('del', KEYS[1])"""
+    with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        pipeline(link, [("SADD", 0, *(b"%0200d" % (first + n) for n in range(100))) for first in range(0, 25_000, 100)])
+        pad(link, "", range(2_400))
+        for number in range(24):
+            with Connection(server.port) as other:
+                other.send(encode("EVAL", script, 1, f"list:{number}"))
+                time.sleep(0.01)
+                reply = link.call("RENAME", number, number + 1)
+                other.reply()
+            if has_error(reply) and link.ok("SCARD", number) == 25_000:
+                reply = link.call("RENAME", number, number + 1)
+            counts = [link.ok("SCARD", key) for key in (number, number + 1)]
+            require(counts == [0, 25_000], f"round {number}: {counts} members after {reply}")
 
 
 @check(timeout=30, **ONCE)

@@ -1,5 +1,6 @@
 //! The right of writes that belong together to use the reserve, so that they are refused whole or run whole.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -24,6 +25,8 @@ struct Claimed {
     bytes: usize,
     /// These bytes are beyond the limit.
     is_overdrawn: bool,
+    /// The shards whose credit it has raised, from what to what. Such claims end in the reverse order of their making.
+    credits: Vec<(usize, Range<usize>)>,
     places: Vec<usize>,
     /// The bytes count towards each of these.
     shares: ShareSet,
@@ -48,10 +51,29 @@ impl Budget {
     /// A claim that always succeeds, on the reserve and on `bytes` beyond the limit.
     pub(super) fn overdraw(self: &Arc<Self>, bytes: usize, held: &mut dyn Held) -> Claim {
         let owed = self.free.load(Relaxed).min(0).unsigned_abs();
-        let bytes = if bytes > 0 { bytes + owed } else { 0 };
-        let claim = self.new_claim(bytes, ShareSet::EMPTY, true, self.places_of(held));
-        self.free.fetch_add(bytes.cast_signed(), Relaxed);
+        // Shards take whole pages, so the rest is of use only together with free memory.
+        let credit = bytes - bytes % PAGE_BYTES;
+        let rest = if bytes > 0 { bytes - credit + owed } else { 0 };
+        let mut claim = self.new_claim(rest, ShareSet::EMPTY, true, self.places_of(held));
+        self.free.fetch_add(rest.cast_signed(), Relaxed);
+        if let Some(claimed) = claim.0.as_mut().filter(|_| credit > 0) {
+            for &place in &claimed.places {
+                let before = self.credits[place].fetch_add(credit, Relaxed);
+                claimed.credits.push((place, before..before + credit));
+            }
+        }
         claim
+    }
+
+    /// False if the shard has less credit. The bytes count as claimed, and leave the free memory when the claim ends.
+    pub(super) fn take_credit(&self, place: usize, bytes: usize) -> bool {
+        let is_taken = self.credits[place]
+            .fetch_update(Relaxed, Relaxed, |credit| credit.checked_sub(bytes))
+            .is_ok();
+        if is_taken {
+            self.claimed.fetch_add(bytes, Relaxed);
+        }
+        is_taken
     }
 
     /// A claim for writes that can be refused.
@@ -102,6 +124,7 @@ impl Budget {
             budget,
             bytes,
             is_overdrawn,
+            credits: Vec::new(),
             places,
             shares,
         }))
@@ -124,10 +147,17 @@ impl Drop for Claim {
             budget,
             bytes,
             is_overdrawn,
+            credits,
             places,
             shares,
         }) = &self.0
         {
+            for (place, raised) in credits {
+                let left = budget.credits[*place].fetch_min(raised.start, Relaxed);
+                let taken = raised.end - left.max(raised.start);
+                budget.free.fetch_sub(taken.cast_signed(), Relaxed);
+                budget.claimed.fetch_sub(taken, Relaxed);
+            }
             if *is_overdrawn {
                 budget.free.fetch_sub(bytes.cast_signed(), Relaxed);
             }

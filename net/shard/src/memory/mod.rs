@@ -91,6 +91,8 @@ pub struct Budget {
     claimed: AtomicUsize,
     /// For each shard, the claims that include it.
     claims: Box<[AtomicUsize]>,
+    /// What each shard may still take beyond the limit. It is not in `free`, where other claims could take it.
+    credits: Box<[AtomicUsize]>,
     engines: OnceLock<Weak<dyn Engines>>,
 }
 
@@ -122,6 +124,7 @@ impl Budget {
             unused: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             evictable: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             claims: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
+            credits: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             engines: OnceLock::new(),
         })
     }

@@ -252,12 +252,16 @@ impl Supply for ShardSupply {
         if made == Err(Shortage::Busy) && need != Need::LastResort {
             budget.division.is_unsettled.store(true, Relaxed);
         }
+        let bytes = PAGE_BYTES.min(bytes_max);
+        if budget.take_credit(self.place, bytes) {
+            return bytes;
+        }
         let floor = match need {
             _ if need == Need::Minimum || self.has_claim() => 0,
             Need::Loan => floor - (budget.reserve_bytes() / 4).cast_signed(),
             _ => floor,
         };
-        budget.take(PAGE_BYTES.min(bytes_max), floor - buffers)
+        budget.take(bytes, floor - buffers)
     }
 
     fn has_claim(&self) -> bool {
@@ -276,4 +280,40 @@ pub(crate) fn limit_of(cache: &Cache) -> usize {
 /// Whether a shard has more free memory than it would keep for its next writes.
 pub(crate) fn has_unused(cache: &Cache) -> bool {
     cache.free_bytes() > (limit_of(cache) / 8).max(2 * PAGE_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use fulmar_engine::{Config, Eviction, KeyHasher};
+
+    use super::*;
+    use crate::{ShardIndex, Writes};
+
+    #[test]
+    fn no_other_claim_gets_the_memory_of_a_move() {
+        let budget = Budget::new(16 * PAGE_BYTES, 2, Eviction::Never);
+        let claim = |index, writes| {
+            let config = Config::new(16 << 20, KeyHasher::new([1, 2, 3, 4]));
+            let mut shard = Shard::new(ShardIndex(index), config, 7).expect("sane limits");
+            budget.claim(writes, &mut shard)
+        };
+        let take_pages = |place, count_max: usize| {
+            let budget = Arc::clone(&budget);
+            let mut supply = ShardSupply { budget, place };
+            (0..count_max)
+                .take_while(|_| supply.take(PAGE_BYTES, Need::LastResort) > 0)
+                .count()
+        };
+        let outer = claim(0, Writes::Moving(8 * PAGE_BYTES));
+        let inner = claim(0, Writes::Moving(2 * PAGE_BYTES));
+        let other = claim(1, Writes::Draining);
+        assert_eq!(take_pages(0, 3), 3);
+        drop(inner);
+        assert_eq!(take_pages(1, 99), 14);
+        assert_eq!(take_pages(0, 5), 5);
+        drop((outer, other));
+        assert_eq!(take_pages(0, 99), 0);
+        assert_eq!(budget.claimed.load(Relaxed), 0);
+        assert_eq!(budget.free.load(Relaxed), -6 * PAGE_BYTES.cast_signed());
+    }
 }
