@@ -1,7 +1,7 @@
 //! Statistics of a shard's replication, or their sum over several shards.
 
 use fulmar_cluster::NodeId;
-use fulmar_cluster::replication::Counts;
+use fulmar_cluster::replication::{Counts, Lag};
 
 use crate::{Now, Shard};
 
@@ -67,6 +67,21 @@ impl FollowerLag {
 }
 
 impl Shard {
+    /// How far each follower's core is behind. One that is being filled lacks all writes that there ever were, but gets only
+    /// the items that are left of them.
+    pub fn lags(&self, now: Now) -> impl Iterator<Item = Lag> + '_ {
+        self.replication()
+            .into_iter()
+            .flat_map(move |replication| replication.lags(now.cluster_time()))
+            .map(move |mut lag| {
+                if lag.incomplete > 0 {
+                    let stats = self.cache.stats();
+                    lag.bytes = lag.bytes.min(stats.key_bytes + stats.value_bytes);
+                }
+                lag
+            })
+    }
+
     /// The statistics; all are zero without replication. O(ranges).
     pub(crate) fn replication_stats(&self, now: Now) -> ReplicationStats {
         let Some(replication) = self.replication() else {
@@ -79,7 +94,7 @@ impl Shard {
             followed_writes,
             followers: Vec::new(),
         };
-        for lag in replication.lags(now.cluster_time()) {
+        for lag in self.lags(now) {
             stats.add_lag(&FollowerLag {
                 node: lag.follower.core.node,
                 is_connected: lag.is_connected,

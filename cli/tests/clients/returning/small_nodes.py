@@ -184,3 +184,22 @@ def a_file_is_kept_if_the_new_holder_of_its_keys_restarts_without_them(context):
         new.start()
         cluster.wait_ready(owners=3)
         require(first.call("DBSIZE") < 1_000 and kept_file(first), "the only file with these keys is overwritten")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_new_replica_lags_by_no_more_bytes_than_there_are(context):
+    with Cluster(context, 1, eviction="noeviction", layout="whole") as cluster:
+        large, small, lags = cluster.nodes[0], cluster.make_node(), []
+        write(large, (("SET", number, os.urandom(4_000)) for number in range(KEYS_COUNT)))
+        write(large, [("EVAL", "for i = 1, 20000 do redis.call('INCR', 'count:' .. i % 1000) end", 0)] * 20)
+        small.flags |= {"max_memory": "24MiB", "bootstrap_expect": None}
+        small.start()
+
+        def is_nearly_full():
+            lags.append(int(large.info("replication").get("replication_lag_bytes", 0)))
+            return max(lags) > 0 and int(small.info("memory")["used_memory"]) > 18 << 20
+
+        wait_until(is_nearly_full, 20, "it is being filled", 0.01)
+        require(max(lags) <= int(large.info("memory")["used_memory"]), f"a lag of {max(lags)} bytes")
+        for node in cluster.nodes:
+            node.kill()

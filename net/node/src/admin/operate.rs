@@ -118,9 +118,9 @@ impl NodeHandle<'_, '_> {
             if let Some(tokens) = &mut self.tokens
                 && let Some(replication) = tokens.shard(shard).replication()
             {
-                let now = now.cluster_time();
                 counts += replication.counts();
-                replication
+                tokens
+                    .shard(shard)
                     .lags(now)
                     .for_each(|lag| add_lag(&mut lags, &lag));
             }
