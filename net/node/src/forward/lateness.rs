@@ -8,6 +8,8 @@ use fulmar_cluster::Time;
 /// The smallest difference of this period and of the one before counts. Clocks drift apart by some
 /// milliseconds meanwhile.
 const WINDOW_MS: u64 = 30_000;
+/// Two clocks drift apart by at most one part in this many, since NTP slews each by up to 500 ppm.
+const DRIFT_DIVISOR: u64 = 1_000;
 
 /// What is known of the clock of another node.
 #[derive(Default)]
@@ -29,7 +31,15 @@ impl Lateness {
         let passed_ms = now.ms_since(self.began);
         if passed_ms >= WINDOW_MS {
             let is_recent = passed_ms < 2 * WINDOW_MS;
-            self.least_before = self.least.take().filter(|_| is_recent);
+            let drift_ms = if is_recent {
+                0
+            } else {
+                passed_ms / DRIFT_DIVISOR
+            };
+            self.least_before = self
+                .least
+                .take()
+                .map(|least| least.saturating_add_unsigned(drift_ms));
             self.began = now;
         }
         let difference = now.0.wrapping_sub(sent_ms).cast_signed();
@@ -59,6 +69,13 @@ mod tests {
             assert_eq!(late(400, 332), 330);
             assert_eq!(late(1_000, 2), 0);
         }
+    }
+
+    #[test]
+    fn the_first_message_after_a_quiet_time_can_be_late() {
+        let mut lateness = Lateness::default();
+        assert_eq!(lateness.of(0, Time(0)), 0);
+        assert_eq!(lateness.of(98_000, Time(100_000)), 2_000 - 100);
     }
 
     #[test]
