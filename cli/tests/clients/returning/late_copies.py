@@ -118,6 +118,17 @@ def a_flush_holds_against_a_late_node(context):
 
 
 @check(timeout=100, **ONCE)
+def a_deadline_in_the_past_holds_against_a_late_node(context):
+    with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction") as cluster:
+        late, other, _ = by_role(cluster)
+        write(late, (("SET", key, 1) for key in ("a", "b", "c", "kept")))
+        go_on_without(cluster, late)
+        write(other, [("EXPIRE", "a", 0), ("PEXPIREAT", "b", 1), ("GETEX", "c", "EXAT", 1), ("EXPIRE", "kept", 0, "XX")])
+        bring_back(cluster, late)
+        equal(other.call("KEYS", "*"), [b"kept"], "the keys")
+
+
+@check(timeout=100, **ONCE)
 def a_file_with_unmerged_jobs_is_kept(context):
     with saving_cluster(context, 3, replicas=0, eviction="noeviction") as cluster:
         late, other = begin_queue_anew(cluster)

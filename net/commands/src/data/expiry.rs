@@ -75,7 +75,8 @@ fn expire(call: &mut Call<'_>, unit: Unit, clock: Clock) -> Replied {
     let mut entry = call.keys.entry(call.args[1]);
     let is_due =
         (entry.ms_left()).is_some_and(|ms_left| condition.holds(ms_left, now.ms_until(at)));
-    if is_due && now.ms_until(at) <= 0 {
+    // As with DEL, a key that is missing here must not come back with a node that is away.
+    if (is_due || condition == ExpireCondition::default()) && now.ms_until(at) <= 0 {
         entry.delete();
     } else if is_due {
         entry.set_expiry(Expiry::At(now.time_of(at)))?;

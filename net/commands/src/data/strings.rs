@@ -207,6 +207,12 @@ fn get_ex(call: &mut Call<'_>) -> Replied {
                 entry.set_expiry(Expiry::At(now.time_of(deadline)))?;
             }
         }
+        // A node that is away may have the key. An invalid time is no error for a missing one.
+        (None, Some(time)) => {
+            is_past = time
+                .deadline(call.name)
+                .is_ok_and(|at| now.ms_until(at) <= 0);
+        }
         (Some(Some(_)), None) if persists => entry.set_expiry(Expiry::Never)?,
         _ => {}
     }
