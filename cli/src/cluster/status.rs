@@ -34,6 +34,8 @@ pub(super) struct Status {
     events: Events,
     #[serde(default)]
     pub(super) detours: Vec<Detour>,
+    #[serde(default)]
+    pub(super) step_down: bool,
 }
 
 /// What failures have cost, as far as one node knows.
@@ -361,6 +363,7 @@ pub(super) mod tests {
             branch_founder: None,
             draining: false,
             failing_over: false,
+            step_down: false,
             replicas_wanted: 1,
             layout: None,
             sole_primary: None,

@@ -12,6 +12,8 @@ const ROUND_GAP: Duration = Duration::from_millis(20);
 const REPLICAS_WAIT: Duration = Duration::from_secs(2);
 /// Frozen nodes decide nothing, so only a change that was under way needs another attempt.
 const ATTEMPTS_COUNT: usize = 5;
+/// How long each attempt waits for a node that steps down to join again and merge its writes.
+const STEP_DOWN_WAIT: Duration = Duration::from_secs(10);
 
 pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
     for _ in 0..ATTEMPTS_COUNT {
@@ -23,9 +25,16 @@ pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
     Ok(Ending::Unwell)
 }
 
-/// Pauses the writes of all members, and returns them. `None` if the topology has changed meanwhile.
+/// Pauses the writes of all members, and returns them. `None` if the topology has changed meanwhile, or is about to.
 fn freeze(first: &mut Node) -> Result<Option<Vec<Node>>, NodeError> {
-    let status = first.status()?;
+    let (asked, mut status) = (Instant::now(), first.status()?);
+    while status.step_down {
+        if asked.elapsed() >= STEP_DOWN_WAIT {
+            return Ok(None);
+        }
+        sleep(ROUND_GAP);
+        status = first.status()?;
+    }
     let connect = |member: &Member| first.another(&member.address());
     let mut nodes: Vec<Node> = status
         .members

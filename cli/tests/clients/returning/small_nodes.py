@@ -3,6 +3,7 @@
 import contextlib
 import os
 import signal
+import threading
 
 from checks import check
 from cluster import Cluster
@@ -203,3 +204,21 @@ def a_new_replica_lags_by_no_more_bytes_than_there_are(context):
         require(max(lags) <= int(large.info("memory")["used_memory"]), f"a lag of {max(lags)} bytes")
         for node in cluster.nodes:
             node.kill()
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def a_cluster_stop_waits_for_a_node_that_steps_down(context):
+    with Cluster(context, 3, start=False, layout="whole", eviction="noeviction", minority="refuse") as cluster:
+        large, small, voter = cluster.nodes
+        small.flags["max_memory"], voter.flags["vote_only"] = "24MiB", True
+        start_with_snapshots(cluster)
+        write(large, [*(("SET", number, os.urandom(4_000)) for number in range(8_000)), ("SAVE",)])
+        large.kill()
+        wait_until(lambda: cluster.owners() == [small], 20, "its replica takes over", 0.1)
+        large.start()
+        wait_until(lambda: small.log_lines("leaves its ranges"), 30, "it steps down", 0.02)
+        wait_until(lambda: cluster.owners(voter) == [large], 10, "the large node takes over", 0.002)
+        small.pause()
+        threading.Timer(0.4, small.resume).start()
+        cluster.operator("stop", node=voter, timeout=60)
+        equal([node.server.wait(10) for node in cluster.nodes], [0, 0, 0], "exit codes")

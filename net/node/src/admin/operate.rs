@@ -1,6 +1,7 @@
 //! Commands of operators: SHUTDOWN, and CLUSTER STATUS, FREEZE, FAILOVER, LAYOUT and REBALANCE.
 
 use std::num::NonZeroU16;
+use std::sync::atomic::Ordering;
 
 use fulmar_cluster::coordinator::timing::OPERATOR_REQUEST_MS;
 use fulmar_cluster::message::Moves;
@@ -133,6 +134,7 @@ impl NodeHandle<'_, '_> {
         Progress {
             is_draining: self.process().is_draining(),
             is_failing_over: status.is_failing_over,
+            has_step_down: nodes.shared().has_step_down.load(Ordering::Relaxed),
             is_synced: admin.is_synced() && self.process().merges_count() == 0,
             moves: status.moves,
             filling: status.filling.map(|filling| (filling, now.cluster_time())),

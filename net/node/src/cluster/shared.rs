@@ -70,6 +70,8 @@ pub(crate) struct Shared {
     pub(crate) is_starting: AtomicBool,
     /// Other nodes serve nothing until this one has no merges left.
     pub(crate) is_stepping_down: AtomicBool,
+    /// This node or another is stepping down, and may be no member meanwhile.
+    pub(crate) has_step_down: AtomicBool,
     /// How much longer than usual to wait for other nodes, since this one is running late.
     pub(crate) overload_ms: AtomicU64,
     messages: (Sender<ControlMessage>, Receiver<ControlMessage>),
@@ -113,6 +115,7 @@ impl Shared {
             member_view,
             cluster: Mutex::default(),
             is_stepping_down: AtomicBool::new(false),
+            has_step_down: AtomicBool::new(false),
             lease: ServingLease::default(),
             is_down: AtomicBool::new(false),
             is_starting: AtomicBool::new(true),

@@ -55,6 +55,9 @@ impl Control<'_> {
         self.announce_step_down(now);
         let all = &mut self.step_downs;
         all.heard_at.retain(|_, at| now.ms_since(*at) < SILENT_MS);
+        self.shared
+            .has_step_down
+            .store(all.are_under_way(), Ordering::Relaxed);
         if all.heard_at.is_empty() && std::mem::take(&mut all.is_successor) {
             // Its only replica may be the small node, which has no room for these writes any more.
             _ = self.process.snapshots.request();

@@ -17,6 +17,8 @@ pub(crate) struct Progress {
     pub is_draining: bool,
     /// It has asked for primaryships that other nodes still have.
     pub is_failing_over: bool,
+    /// Some node is stepping down.
+    pub has_step_down: bool,
     /// All its copies have been complete at some time since its start.
     pub is_synced: bool,
     /// How ranges are moved.
@@ -73,6 +75,7 @@ struct Status<'v> {
     branch_founder: Option<String>,
     draining: bool,
     failing_over: bool,
+    step_down: bool,
     layout: &'static str,
     /// The primary of all keys, once the layout `whole` is reached.
     sole_primary: Option<String>,
@@ -249,6 +252,7 @@ impl ClusterView {
                 .map(|branch| branch.founder.to_string()),
             draining: progress.is_draining,
             failing_over: progress.is_failing_over,
+            step_down: progress.has_step_down,
             layout: self.topology.layout().name(),
             sole_primary: self.topology.sole_primary().map(|node| node.to_string()),
             replicas_wanted: self.topology.replicas_wanted(),
