@@ -3,6 +3,7 @@
 import contextlib
 import os
 import shutil
+import signal
 import subprocess
 
 from checks import check
@@ -104,6 +105,25 @@ def a_file_is_kept_if_the_primary_cannot_save_its_keys(context):
             equal(spare.call("DBSIZE"), 300, "keys in the kept file")
         for node in cluster.nodes:
             node.kill()
+
+
+@check(timeout=100, **ONCE)
+def a_stop_reports_late_keys_that_wait_for_room(context):
+    with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction", max_memory="24MiB") as cluster:
+        late, other, _ = by_role(cluster)
+        write(late, (("SET", f"old:{number}", os.urandom(4_000)) for number in range(3_500)))
+        go_on_without(cluster, late)
+        new_keys = [f"new:{number}" for number in range(3_500)]
+        write(other, (("SET", key, os.urandom(4_000)) for key in new_keys))
+        late.start()
+        wait_until(lambda: other.call("DBSIZE") > 4_000, 20, "the first keys are merged", 0.1)
+        late.signal(signal.SIGTERM)
+        code = late.server.wait(40)
+        require(other.call("DBSIZE") < 7_000, "there was room for all")
+        write(other, [("DEL", *new_keys)])
+        bring_back(cluster, late)
+        equal((code, other.call("DBSIZE")), (4, 3_500), "the exit code, and the keys after the next start")
+        late.terminate()
 
 
 @check(timeout=100, **ONCE)

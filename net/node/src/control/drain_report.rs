@@ -22,6 +22,7 @@ pub(crate) fn report_drain(process: &Process) -> Option<Unsaved> {
             && let Some(replication) = tokens.shard(shard).replication()
         {
             replication.count_unsaved(None, &mut unsaved);
+            unsaved.ranges += replication.unfinished_late_copies_count() as u64;
             ranges_count += replication.complete_ranges().iter().count() as u64;
             let stats = tokens.shard(shard).cache().stats();
             bytes += stats.key_bytes + stats.value_bytes;

@@ -33,7 +33,7 @@ pub use store::MergeStore;
 use self::message::{Body, Message};
 use super::{Header, Replication, ReplicationError, Write};
 use crate::message::Field;
-use crate::{FormatLevel, NodeId, Range, Time};
+use crate::{FormatLevel, NodeId, Range, RangeSet, Time};
 
 /// Takes a message for another core. False if it can't be sent now.
 pub type SendMerge<'a> = dyn FnMut(&Header, &[u8]) -> bool + 'a;
@@ -51,6 +51,8 @@ pub(super) struct Merges {
     waiting: VecDeque<(Range, Subject)>,
     outgoing: BTreeMap<(Range, Subject), outgoing::Outgoing>,
     incoming: BTreeMap<(Range, Subject, NodeId), incoming::Incoming>,
+    /// The late copies that primaries have accepted, but not got to the end. They stay in here when this node leaves.
+    unfinished: RangeSet,
     backup: backup::Backup,
     awaits_kept_snapshot: bool,
     steps_count: u64,
@@ -103,6 +105,11 @@ impl Replication {
             .values()
             .filter(|one| one.is_confirmed());
         self.merges_count() - confirmed.count() + usize::from(awaits_offers)
+    }
+
+    /// How many late copies have keys that their primaries want, and still lack.
+    pub fn unfinished_late_copies_count(&self) -> usize {
+        self.merges.unfinished.iter().count()
     }
 
     /// Whether [`poll_merges`](Self::poll_merges) may have work.

@@ -8,7 +8,7 @@ use super::{GapCursor, MergeStore, SendMerge, Subject};
 use crate::message::Field;
 use crate::replication::copy::RangeCopy;
 use crate::replication::limits::{MERGE_RESEND_MS, MERGE_RESEND_MS_MAX, MERGES_AT_ONCE};
-use crate::replication::{Address, Header, Replication};
+use crate::replication::{Address, Header, Replication, Role};
 use crate::{Range, Term, Time};
 
 pub(super) struct Outgoing {
@@ -129,6 +129,12 @@ impl Replication {
                 .get(range)
                 .is_some_and(|copy| (copy.decided_primary, copy.term) == (Some(one.to), one.term))
         });
+        for copy in copies.iter() {
+            let is_set_aside = copy.role() == Role::None && copy.may_be_wanted();
+            if !copy.is_late() && !is_set_aside {
+                merges.unfinished.remove(copy.range);
+            }
+        }
         merges.waiting.clear();
         merges.has_restarted = false;
         for subject in [Subject::Invalidations, Subject::LateCopy] {
@@ -232,6 +238,10 @@ impl Replication {
         else {
             return false;
         };
+        if subject == Subject::LateCopy && one.reply.is_some_and(|reply| reply.step == Step::Finish)
+        {
+            self.merges.unfinished.remove(range);
+        }
         let has_only_file = copy.is_restored
             && one
                 .reply
@@ -244,6 +254,7 @@ impl Replication {
         }
         if let Some(reply) = one.reply.take() {
             if matches!((&one.stage, reply.step), (Stage::Gaps(_), Step::Next)) {
+                self.merges.unfinished.insert(range);
                 self.back_up(range);
             }
             one.unmerged_count += u64::from(reply.unmerged_count);
