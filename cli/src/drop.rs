@@ -69,7 +69,7 @@ impl Arguments {
         } else {
             "dropped"
         };
-        println!(
+        outln!(
             "{verb} {count} keys{}",
             if is_whole { "" } else { " so far" }
         );

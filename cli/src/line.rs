@@ -54,11 +54,11 @@ impl Line {
             return;
         }
         if self.is_terminal {
-            eprint!("\r\x1b[K{text}");
+            err!("\r\x1b[K{text}");
             // If the flush fails, the next one shows the text.
             let _ = stderr().flush();
         } else {
-            eprintln!("{text}");
+            errln!("{text}");
         }
         self.last = text;
     }
@@ -71,7 +71,7 @@ impl Line {
 
     pub(crate) fn end(&self) {
         if self.is_terminal && !self.last.is_empty() {
-            eprintln!();
+            err!("\n");
         }
     }
 }

@@ -1,4 +1,8 @@
 //! `fulmar`: the server's command line.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+#[macro_use]
+mod output;
 
 mod cluster;
 mod drop;
@@ -122,10 +126,19 @@ fn ignore_service_link(flag: Arg) -> Arg {
 }
 
 fn main() -> ExitCode {
+    let code = run();
+    let Some(error) = output::failure() else {
+        return code;
+    };
+    errln!("fulmar: cannot print the result: {error}");
+    ExitCode::from(tool::FAILED)
+}
+
+fn run() -> ExitCode {
     let words = Vec::from_iter(env::args_os());
     let arguments = Arguments::read(words.clone());
     if let Err(error) = hidden::hide_arguments(&["--requirepass", "--password"]) {
-        eprintln!(
+        errln!(
             "fulmar: other users can see the password in the process list ({error}); give it in a file"
         );
     }
@@ -159,7 +172,7 @@ fn main() -> ExitCode {
         (Ok(losses), _) if losses.has_failed_to_save => return ExitCode::from(NOT_SAVED),
         (Ok(losses), _) if losses.drain.is_some() => return ExitCode::from(GAVE_UP),
         (Ok(_), _) => return ExitCode::SUCCESS,
-        (Err(error), Format::Text) => eprintln!("fulmar: {error}"),
+        (Err(error), Format::Text) => errln!("fulmar: {error}"),
         (Err(error), Format::Json) => tracing::error!("{error}"),
     }
     ExitCode::FAILURE

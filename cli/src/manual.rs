@@ -29,7 +29,7 @@ fn exit_code(name: &str, what: &str, written: io::Result<()>) -> ExitCode {
     match written {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("{name}: {what}: {error}");
+            let _ = writeln!(io::stderr(), "{name}: {what}: {error}");
             ExitCode::FAILURE
         }
     }

@@ -28,11 +28,11 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments, environment: fn() -> Settings) -> ExitCode {
     match ping(arguments, environment) {
         Ok(line) => {
-            println!("{line}");
+            outln!("{line}");
             ExitCode::SUCCESS
         }
         Err(error) => {
-            eprintln!("fulmar: {error}");
+            errln!("fulmar: {error}");
             ExitCode::from(FAILED)
         }
     }

@@ -72,7 +72,7 @@ impl Action {
                 list(target)
             }
             Self::Del { name, .. } => {
-                eprintln!("fulmar: there is no rule for the share {name}");
+                errln!("fulmar: there is no rule for the share {name}");
                 Ok(Ending::Unwell)
             }
         }
@@ -103,7 +103,7 @@ fn list(target: &Target) -> Result<Ending, Box<dyn Error>> {
     let shares: Vec<HashMap<String, String>> =
         target.connect()?.query(&["SHARE", "LIST"], REPLY_MAX)?;
     let print = |[used, min, max, keys, hits, evicted, rule]: [&str; 7]| {
-        println!("{used:>9} {min:>9} {max:>9} {keys:>10} {hits:>7} {evicted:>11}  {rule}");
+        outln!("{used:>9} {min:>9} {max:>9} {keys:>10} {hits:>7} {evicted:>11}  {rule}");
     };
     print(["memory", "min", "max", "keys", "hits", "evicted", "rule"]);
     for share in &shares {

@@ -59,7 +59,7 @@ pub(crate) fn exit_code(result: Result<Ending, impl Display>) -> ExitCode {
         Ok(Ending::Unwell) => ExitCode::from(UNWELL),
         Ok(Ending::Interrupted) => ExitCode::from(INTERRUPTED),
         Err(error) => {
-            eprintln!("fulmar: {error}");
+            errln!("fulmar: {error}");
             ExitCode::from(FAILED)
         }
     }

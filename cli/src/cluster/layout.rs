@@ -28,19 +28,19 @@ pub(super) fn run(mut node: Node, layout: Layout, waits: bool) -> Result<Ending,
     } else if layout == Layout::Whole
         && let Some(reason) = why_too_large(&node, &status)?
     {
-        eprintln!("fulmar: {reason}");
+        errln!("fulmar: {reason}");
         return Ok(Ending::Unwell);
     }
     let started = Instant::now();
     while node.status()?.layout.as_deref() != Some(layout.name()) {
         if started.elapsed() > DECISION_MAX {
-            eprintln!("fulmar: the change was not decided in time; see `fulmar cluster status`");
+            errln!("fulmar: the change was not decided in time; see `fulmar cluster status`");
             return Ok(Ending::Unwell);
         }
         node.ask::<()>(&["LAYOUT", layout.name(), "FORCE"])?;
         sleep(ROUND_GAP);
     }
-    println!("the layout is {layout}");
+    outln!("the layout is {layout}");
     if waits {
         progress::watch_moves(node, false)
     } else {

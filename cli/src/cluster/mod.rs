@@ -98,9 +98,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Ending, NodeError> {
             let mut node = target.connect()?;
             let text = node.status_text()?;
             if *json {
-                println!("{text}");
+                outln!("{text}");
             } else {
-                print!(
+                out!(
                     "{}",
                     status::table(&node.read_status(&text)?, node.address())
                 );

@@ -26,7 +26,7 @@ pub(super) enum Moves {
 impl Line {
     fn leave(&self, what: &str) -> Ending {
         self.end();
-        println!("{what} goes on; `fulmar cluster status` shows its progress");
+        outln!("{what} goes on; `fulmar cluster status` shows its progress");
         Ending::Interrupted
     }
 }
@@ -73,13 +73,13 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
             // If no other member answers, the last that was seen holds.
             let left = look(&node, &others).map_or(left, |after| after.primaries(&own));
             if left > 0 && status.members.len() > 1 {
-                println!(
+                outln!(
                     "{} has stopped without handing over {left} ranges; its log says what was lost",
                     node.address()
                 );
                 return Ok(Ending::Unwell);
             }
-            println!("{} is drained and has stopped", node.address());
+            outln!("{} is drained and has stopped", node.address());
             return Ok(Ending::Well);
         }
         if line.wait() {
@@ -87,7 +87,7 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
         }
     }
     line.end();
-    println!("{} has not stopped yet", node.address());
+    outln!("{} has not stopped yet", node.address());
     Ok(Ending::Unwell)
 }
 
@@ -130,7 +130,7 @@ pub(super) fn fail_over(mut node: Node, waits: bool) -> Result<Ending, NodeError
         }
     }
     line.end();
-    println!("some primary roles were not handed over in time");
+    outln!("some primary roles were not handed over in time");
     Ok(Ending::Unwell)
 }
 
@@ -188,11 +188,11 @@ pub(super) fn adopt(mut node: Node) -> Result<Ending, NodeError> {
     if let Some(founder) = founder.filter(|founder| **founder != status.node) {
         let member = status.member(founder);
         let address = member.map_or_else(|| founder.clone(), status::Member::address);
-        println!("the branch was founded by {address}: adopt it there");
+        outln!("the branch was founded by {address}: adopt it there");
         return Ok(Ending::Unwell);
     }
     node.ask::<()>(&["ADOPT"])?;
-    println!("adopted: this side of the partition is now a separate cluster with a new ID");
+    outln!("adopted: this side of the partition is now a separate cluster with a new ID");
     Ok(Ending::Well)
 }
 

@@ -21,7 +21,7 @@ pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
             return shut_down(nodes);
         }
     }
-    eprintln!("fulmar: the cluster keeps changing, so nothing was stopped; try again");
+    errln!("fulmar: the cluster keeps changing, so nothing was stopped; try again");
     Ok(Ending::Unwell)
 }
 
@@ -73,7 +73,7 @@ fn shut_down(mut nodes: Vec<Node>) -> Result<Ending, NodeError> {
         .collect();
     if let count @ 1.. = nodes.len() - failures.len() {
         let all = nodes.len();
-        println!(
+        outln!(
             "{count} of {all} nodes are stopping. Each writes its snapshot, and exits with 5 if it can't."
         );
     }

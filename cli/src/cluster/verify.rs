@@ -49,7 +49,7 @@ enum Verdict {
 pub(super) fn run(mut node: Node, attempts: u32) -> Result<Ending, NodeError> {
     let status = node.status()?;
     for member in status.members.iter().filter(|member| !member.heard) {
-        println!(
+        outln!(
             "{} does not answer: its copies are not compared",
             member.address()
         );
@@ -86,7 +86,7 @@ pub(super) fn run(mut node: Node, attempts: u32) -> Result<Ending, NodeError> {
         let all = verdicts.iter().filter(|(_, verdict)| **verdict == wanted);
         all.map(|(&range, _)| range).collect()
     };
-    println!(
+    outln!(
         "{} ranges are equal on all nodes, {} have one copy; {items} items",
         of(Verdict::Equal).len(),
         of(Verdict::Alone).len()
@@ -161,7 +161,7 @@ fn report(what: &str, ranges: &[u16]) {
     } else {
         ""
     };
-    println!("{} ranges {what}: {}{more}", ranges.len(), listed.join(" "));
+    outln!("{} ranges {what}: {}{more}", ranges.len(), listed.join(" "));
 }
 
 /// `1 2 3 5` as `1-3 5`.

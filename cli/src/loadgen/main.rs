@@ -55,7 +55,8 @@ fn main() -> ExitCode {
         Err((line, code)) => return fail(&line, code),
     };
     if let Err(error) = hidden::hide_arguments(&["--password"]) {
-        eprintln!(
+        let _ = writeln!(
+            io::stderr(),
             "loadgen: other users can see the password in the process list ({error}); set FULMAR_PASSWORD"
         );
     }

@@ -69,7 +69,7 @@ impl Import {
         let losses = Losses::read(&mut import.target.connect()?);
         if import.follow && scan::count(&mut Pipeline::to_all_keys(import.target.connect()?)?)? > 0
         {
-            eprintln!(
+            errln!(
                 "fulmar: the target is not empty; its keys stay unless the source has or writes them"
             );
         }

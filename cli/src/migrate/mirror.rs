@@ -266,7 +266,7 @@ impl<'p> Mirror<'p> {
 
     fn copy_all_after(&mut self, before: &mut HashSet<u64>) -> Done {
         if !before.is_empty() {
-            eprintln!(
+            errln!(
                 "\nfulmar: any key of {} may have changed, so all are copied again",
                 self.source.node.address()
             );

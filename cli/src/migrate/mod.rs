@@ -16,8 +16,8 @@
 macro_rules! say {
 ($($text:tt)*) => {
         match super::IS_STDOUT_TAKEN.load(std::sync::atomic::Ordering::Relaxed) {
-            true => eprintln!($($text)*),
-            false => println!($($text)*),
+            true => errln!($($text)*),
+            false => outln!($($text)*),
         }
 };
 }

@@ -93,11 +93,11 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let load = arguments.load();
     match load.plan() {
         Ok(plan) => {
-            print!("{}", report(&load, &plan));
+            out!("{}", report(&load, &plan));
             ExitCode::SUCCESS
         }
         Err(error) => {
-            eprintln!("fulmar: {error}");
+            errln!("fulmar: {error}");
             ExitCode::FAILURE
         }
     }

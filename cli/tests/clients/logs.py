@@ -5,6 +5,7 @@ import functools
 import json
 import os
 import signal
+import subprocess
 import sys
 import tempfile
 import time
@@ -99,6 +100,17 @@ def levels_of_modules(context: Context) -> None:
         require(of_others not in text, text)
     with serving(context, variables=[*variables, "FULMAR_LOG=fulmar::settings=error"]) as server:
         reload(server, of_others)
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def tools_print_to_a_full_disk(context):
+    """They exit with 3, and say why if they can."""
+    with context.serve() as server, open("/dev/full", "wb") as full:
+        for tool in (["ping"], ["drop", "a*"], ["share", "list"]):
+            for errors in (subprocess.PIPE, full):
+                done = subprocess.run([context.server, *tool, "--node", f"127.0.0.1:{server.port}"],
+                                      stdout=full, stderr=errors, timeout=20, check=False)
+                require(done.returncode == 3 and (errors is full or b"cannot print" in done.stderr), str(done))
 
 
 if __name__ == "__main__":

@@ -52,7 +52,7 @@ pub(crate) fn run(path: &Path) -> Result<Ending, Box<dyn std::error::Error>> {
     let mut ending = Ending::Well;
     for line in &translation.lines {
         if let Verdict::Check(advice) = &line.verdict {
-            eprintln!("fulmar: check {}: {advice}", line.origin);
+            errln!("fulmar: check {}: {advice}", line.origin);
             ending = Ending::Unwell;
         }
     }
