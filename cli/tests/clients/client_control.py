@@ -36,6 +36,7 @@ def clients_wait(context):
     """CLIENT PAUSE holds writes or all commands, in order, until it expires or is lifted; for new clients too."""
     with context.serve() as server, Connection(server.port) as operator, Connection(server.port) as client:
         operator.call("CLIENT", "PAUSE", "60000", "WRITE")
+        operator.call("CLIENT", "PAUSE", "0", "WRITE")
         require(client.call("GET", "a") is None, "reads go on")
         with Connection(server.port) as late:
             for link, key in ((client, "a"), (late, "b")):
@@ -74,6 +75,7 @@ def http_waits(context):
         ask(client, ("GET", "/a", ""))
         answered(client, 404)
         operator.call("CLIENT", "PAUSE", "60000", "WRITE")
+        operator.call("CLIENT", "PAUSE", "0", "WRITE")
         with Connection(server.http_port) as late:
             for link, key in ((client, "a"), (late, "b")):
                 ask(link, ("GET", "/-/healthz", ""), ("GET", f"/{key}", ""))

@@ -80,8 +80,11 @@ pub(super) fn answer(
             reply.integer(blocked.is_some().into());
         }
         ClientCommand::Pause { ms, only_writes } => {
-            let until = Time(now.time.0.saturating_add(ms));
-            node.process().clients.pause(Some((until, only_writes)));
+            // A pause that is running keeps its later end and its stricter mode.
+            let clients = &node.process().clients;
+            let (old_end, allowed_reads) = clients.paused(now).unwrap_or((Time(0), true));
+            let until = Time(now.time.0.saturating_add(ms)).max(old_end);
+            clients.pause(Some((until, only_writes && allowed_reads)));
             node.change_shards(|shard| shard.pause_expiry(until));
             node.process().access.renew();
             reply.ok();
