@@ -16,8 +16,11 @@ const ADD_UP: &str = "local sum = 0 \
     end end return sum";
 
 /// Moves an amount from a short string to a long one, which it edits, or replaces by one of a given length.
+/// The longest come behind other long values, so that their transaction spans two cuts.
 const BOOK_LONG: &str = "local old = tonumber(redis.call('GETRANGE', KEYS[1], 0, 11)) or 0 \
     local new = string.format('%12d', old + ARGV[1]) \
+    if ARGV[2] == '1000000' then local long = string.rep(string.rep('y', 1000), 1000) \
+        for n = 1, 3 do redis.call('SET', '{' .. KEYS[1] .. '}' .. n, long) end end \
     if ARGV[2] == '0' then redis.call('SETRANGE', KEYS[1], 0, new) else redis.call('SET', KEYS[1], new .. string.rep('x', ARGV[2])) end \
     redis.call('DECRBY', KEYS[2], ARGV[1])";
 
@@ -75,9 +78,11 @@ fn step(client: &mut Client, name: &str) -> Vec<Command> {
     };
     let amount = client.rng.i32(1..1_000);
     if client.one_in(24) {
+        let spans_cuts = has_databases && !client.scene.setup.is_memory_full && amount % 4 == 0;
+        let longest = if spans_cuts { "1000000" } else { "300000" };
         let length = pick(
             &mut client.rng,
-            &["0", "0", "0", "1", "5000", "5000", "70000", "300000"],
+            &["0", "0", "0", "1", "5000", "5000", "70000", longest],
         );
         return vec![
             command!["SELECT", "0"],
