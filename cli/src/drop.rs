@@ -18,7 +18,7 @@ const PART_MAX: Duration = Duration::from_secs(3_600);
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Pattern as for KEYS, such as 'user:*:cart'; a prefix needs a * behind it
+    /// Pattern as for KEYS, such as 'user:*:cart'; to match a prefix, end it with *
     pattern: OsString,
     /// Only count the keys
     #[arg(long)]

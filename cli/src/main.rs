@@ -67,22 +67,22 @@ enum Command {
     Import(migrate::Import),
     /// Copy all keys to an RDB file, or to a running Redis or Valkey; exit with 1 if keys were left out.
     Export(migrate::Export),
-    /// Print a redis.conf, sentinel.conf or memcached.conf as a configuration file of Fulmar; exit with 1 if some lines need a decision.
+    /// Convert a redis.conf, sentinel.conf or memcached.conf to a Fulmar configuration file on stdout; exit with 1 if some lines need your decision.
     Convert {
-        /// A configuration of Redis, Valkey, Sentinel or memcached
+        /// Redis, Valkey, Sentinel or memcached configuration file
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Delete the keys of all nodes that match a pattern.
+    /// Delete the keys that match a pattern, on all nodes.
     Drop(drop::Arguments),
-    /// Divide the memory between applications.
+    /// Manage shares: groups of keys with their own memory limits and eviction policy.
     #[command(subcommand)]
     Share(share::Action),
     /// Show traffic, memory, prefixes and nodes live.
     Top(top::Arguments),
     /// Estimate how many nodes a workload needs.
     Plan(plan::Arguments),
-    /// Check whether a server responds; exit with 0 if it does, 3 if not or if it refuses.
+    /// Check whether a server responds; exit with 0 if it does, or with 3 if it is unreachable or replies with an error.
     Ping(ping::Arguments),
     /// Print a shell completion script.
     Completions {

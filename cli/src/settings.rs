@@ -60,10 +60,10 @@ pub(crate) struct Settings {
     /// [default: 6379]
     #[arg(long, env = "FULMAR_PORT")]
     port: Option<u16>,
-    /// Answer as a Sentinel at this port, such as 26379
+    /// Port for Redis Sentinel clients, such as 26379
     #[arg(long, value_name = "PORT", env = "FULMAR_SENTINEL_PORT")]
     sentinel_port: Option<u16>,
-    /// Names by which clients of Sentinel ask for their master [default: mymaster]
+    /// Master names that Sentinel clients may ask for [default: mymaster]
     #[arg(
         long,
         value_name = "NAME",
@@ -71,7 +71,7 @@ pub(crate) struct Settings {
         env = "FULMAR_SENTINEL_NAMES"
     )]
     sentinel_names: Option<Vec<String>>,
-    /// Tell the master's address at --sentinel-port without a password; keys and operations still need one
+    /// Let clients look up the master at --sentinel-port without a password; data and admin commands still need one
     #[arg(long, env = "FULMAR_OPEN_SENTINEL")]
     open_sentinel: bool,
     /// How INFO and ROLE describe replication [default: fulmar]
@@ -200,7 +200,7 @@ pub(crate) struct Settings {
     /// Which keys to evict when memory is full [default: lru]
     #[arg(long, value_name = "POLICY", env = "FULMAR_EVICTION")]
     eviction: Option<EvictionPolicy>,
-    /// A share of the memory, as SHARE SET takes it: 'shop PREFIX shop: MIN 30%'; may be repeated, or separated by semicolons
+    /// Define a share, a group of keys with its own memory limits, in the syntax of SHARE SET: 'shop PREFIX shop: MIN 30%'; may be repeated, or separated by semicolons
     #[arg(
         long,
         value_name = "RULE",
@@ -209,10 +209,10 @@ pub(crate) struct Settings {
         alias = "share"
     )]
     shares: Option<Vec<String>>,
-    /// Compress strings with dictionaries that are learnt from them [default: auto]
+    /// Compress strings with dictionaries trained on the stored values [default: auto]
     #[arg(long, value_name = "WHEN", env = "FULMAR_COMPRESSION")]
     compression: Option<choices::Compression>,
-    /// Never compress the values of keys with these prefixes, nor learn from them; separated by commas
+    /// Never compress the values of keys with these prefixes, or train dictionaries on them; separated by commas
     #[arg(
         long,
         value_name = "PREFIXES",
@@ -244,13 +244,13 @@ pub(crate) struct Settings {
     /// may not be evicted]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_MAX_AGE")]
     snapshot_max_age: Option<u32>,
-    /// Answer at once after a start: evictable keys miss until they are loaded, the most recently used first
+    /// Serve clients while the snapshot loads. Evictable keys are misses until loaded; the most recently used load first
     #[arg(long, env = "FULMAR_SERVE_WHILE_LOADING")]
     serve_while_loading: bool,
     /// Sample keys and requests for PREFIXES and the live page [default: yes]
     #[arg(long, value_name = "WHEN", env = "FULMAR_SAMPLING")]
     sampling: Option<Switch>,
-    /// The characters that separate the parts of a key [default: :/|{}]
+    /// Characters at which PREFIXES splits key names into parts [default: :/|{}]
     #[arg(
         long,
         value_name = "CHARACTERS",
@@ -261,8 +261,7 @@ pub(crate) struct Settings {
     /// Reads and writes per second at which a key counts as hot; 0 disables detection [default: 1000]
     #[arg(long, value_name = "N", env = "FULMAR_HOT_KEY_RPS")]
     hot_key_rps: Option<u32>,
-    /// How long a write of a hot key waits for a silent node that has a copy; at most 1000, 0 disables
-    /// copies [default: 250]
+    /// How long a write to a hot key waits for an unresponsive node that caches the key; at most 1000, 0 disables hot-key copies [default: 250]
     #[arg(long, value_name = "MS", env = "FULMAR_HOT_COPY_MS")]
     hot_copy_ms: Option<u16>,
     /// Disconnect clients that have been idle this long, unless they are blocked or subscribed; 0 means never
@@ -301,7 +300,7 @@ pub(crate) struct Settings {
     /// Number of keys tracked for client-side caching; 0 means no limit [default: 1000000]
     #[arg(long, value_name = "N", env = "FULMAR_TRACKING_TABLE_MAX_KEYS")]
     tracking_table_max_keys: Option<i64>,
-    /// Disconnect a subscriber that is HARD behind, or SOFT for SECONDS [default: "32mb 8mb 60"]
+    /// Disconnect a subscriber whose unread messages exceed HARD bytes, or exceed SOFT bytes for SECONDS [default: "32mb 8mb 60"]
     #[arg(
         long,
         value_name = "HARD SOFT SECONDS",
@@ -362,7 +361,7 @@ pub(crate) struct Settings {
     /// Failure domain of this node, such as a rack; copies are spread across zones
     #[arg(long, value_name = "NAME", env = "FULMAR_ZONE")]
     zone: Option<String>,
-    /// This node's share of the keys, relative to other nodes; while all are equal, their memory decides [default: 1]
+    /// How many keys this node holds relative to other nodes; if all weights are equal, the nodes' memory limits are used instead [default: 1]
     #[arg(long, value_name = "N", env = "FULMAR_WEIGHT")]
     weight: Option<u16>,
     /// Hold no keys: only vote and forward commands, as the small third machine of a cluster; needs --join
@@ -378,7 +377,7 @@ pub(crate) struct Settings {
     /// Below format level 3, what to do with a forwarded write whose node was lost before it answered [default: error]
     #[arg(long, value_name = "MODE", env = "FULMAR_UNANSWERED_WRITES")]
     unanswered_writes: Option<UnansweredWrites>,
-    /// Delay before lost copies are rebuilt on other nodes; a node that is saving or loading is awaited for longer [default: 60]
+    /// Delay before lost copies are rebuilt on other nodes; the cluster waits longer for a node that is saving or loading a snapshot [default: 60]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_REBUILD_DELAY")]
     rebuild_delay: Option<u64>,
     /// How long a stopping node waits for others to take over its keys; if that is not enough, it exits with 4
@@ -388,7 +387,7 @@ pub(crate) struct Settings {
     /// A node gives up its ranges when one of its cores is stuck for this long, even in a command [default: 60]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_HANG_TIMEOUT")]
     hang_timeout: Option<NonZeroU32>,
-    /// Slow writers down so that answering replicas stay this close, which bounds what a failover loses; 0 means never
+    /// Throttle writes to keep the lag of responsive replicas below this, which bounds what a failover loses; 0 disables throttling
     /// [default: 250]
     #[arg(long, value_name = "MS", env = "FULMAR_MAX_REPLICA_LAG_MS")]
     max_replica_lag_ms: Option<u32>,

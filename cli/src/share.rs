@@ -17,11 +17,11 @@ const REPLY_MAX: Duration = Duration::from_secs(20);
 pub(crate) enum Action {
     /// Add a share on all nodes, or replace its whole rule.
     Set(Rule),
-    /// Show the shares, with their figures on one node.
+    /// List the shares, with their statistics on one node.
     List(Target),
     /// Remove a share's rule on all nodes; its keys stay. Exit with 1 if there is none.
     Del {
-        /// The share
+        /// Name of the share
         name: String,
         #[command(flatten)]
         target: Target,
@@ -30,24 +30,24 @@ pub(crate) enum Action {
 
 #[derive(Args)]
 pub(crate) struct Rule {
-    /// The share; 'default' has the keys of no other
+    /// Name of the share; 'default' holds all keys that belong to no other share
     name: String,
-    /// It has the keys that begin with this; may be repeated
+    /// Include the keys with this prefix; may be repeated
     #[arg(long)]
     prefix: Vec<OsString>,
-    /// It has all keys of this database; may be repeated
+    /// Include all keys of this database; may be repeated
     #[arg(long, value_name = "INDEX")]
     db: Vec<OsString>,
-    /// What others can't take from it on each node, such as 30% or 512MiB
+    /// Memory guaranteed to the share on each node, such as 30% or 512MiB
     #[arg(long, value_name = "SIZE")]
     min: Option<OsString>,
-    /// The most that it takes on each node
+    /// Maximum memory that the share may use on each node
     #[arg(long, value_name = "SIZE")]
     max: Option<OsString>,
-    /// Which of its keys are evicted, such as noeviction [default: as the node's]
+    /// Eviction policy of the share, such as noeviction [default: as the node's]
     #[arg(long)]
     policy: Option<OsString>,
-    /// With 'replicas', replies about its keys wait until no failover can undo them
+    /// With 'replicas', delay replies for the share's keys until replicas have the writes, so that no failover can undo them
     #[arg(long, value_name = "WHO")]
     confirm: Option<OsString>,
     #[command(flatten)]

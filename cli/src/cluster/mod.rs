@@ -48,7 +48,7 @@ enum Command {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Stop all nodes at one point, each with a snapshot; start them again in any order
+    /// Pause writes and stop the whole cluster. Each node saves a snapshot; restart them in any order
     Stop {
         #[command(flatten)]
         target: Target,
@@ -75,7 +75,7 @@ enum Command {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Spread the keys over all nodes, or bring them together on one, while the cluster serves
+    /// Change the layout without downtime: spread the keys over all nodes, or give them one primary
     Layout {
         /// The new layout
         layout: LayoutName,

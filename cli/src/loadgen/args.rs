@@ -102,7 +102,7 @@ pub(crate) struct Args {
           value_parser = clap::value_parser!(u64).range(1..=u64::MAX / 2))]
     pub(crate) keys: u64,
 
-    /// Type of the keys. Reports call its write SET and its read GET.
+    /// Data type of the keys. Reports label writes as SET and reads as GET for every type.
     #[arg(long = "type", value_enum, default_value_t = Type::String)]
     pub(crate) kind: Type,
 
@@ -125,7 +125,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "SPEC", default_value = "32", value_parser = ValueSizes::parse)]
     pub(crate) value_size: ValueSizes,
 
-    /// Take the values from the lines of this file, to see how real ones are compressed; each key has one of them.
+    /// Use each line of this file as a value, to measure compression on real data.
     #[arg(long, value_name = "FILE", conflicts_with = "value_size")]
     pub(crate) values: Option<PathBuf>,
 

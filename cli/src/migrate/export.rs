@@ -29,7 +29,7 @@ pub(crate) struct Export {
     /// File to write; it appears only when it is complete. - for stdout
     #[arg(value_name = "FILE", required_unless_present = "to")]
     file: Option<PathBuf>,
-    /// Running Redis, Valkey or Fulmar to copy the keys to: redis://HOST:PORT, perhaps with USER:PASSWORD@, or rediss:// for TLS
+    /// Running Redis, Valkey or Fulmar to copy the keys to: redis://HOST:PORT, optionally with USER:PASSWORD@, or rediss:// for TLS
     #[arg(
         long,
         value_name = "URL",
@@ -38,10 +38,10 @@ pub(crate) struct Export {
         conflicts_with = "file"
     )]
     to: Option<String>,
-    /// CA certificates used to verify that server (PEM) [default: the system's]
+    /// CA certificates used to verify the --to server (PEM) [default: the system's]
     #[arg(long, value_name = "FILE", conflicts_with = "file")]
     to_ca_cert_file: Option<PathBuf>,
-    /// Client certificate presented to that server (PEM)
+    /// Client certificate presented to the --to server (PEM)
     #[arg(
         long,
         value_name = "FILE",
@@ -49,16 +49,16 @@ pub(crate) struct Export {
         requires = "to_key_file"
     )]
     to_cert_file: Option<PathBuf>,
-    /// Private key of that certificate (PEM)
+    /// Private key for the client certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "to_cert_file")]
     to_key_file: Option<PathBuf>,
-    /// Keep that server up to date until Ctrl-C or SIGTERM, and then say whether it is safe to switch. It must be empty
+    /// Keep the --to server up to date until Ctrl-C or SIGTERM, then report whether it is safe to switch clients to it. That server must be empty at the start
     #[arg(long, conflicts_with = "file")]
     follow: bool,
-    /// Oldest server that is to load the file
+    /// Oldest server version that must be able to load the file
     #[arg(long, value_enum, default_value = "redis-7.0", conflicts_with = "to")]
     format: Format,
-    /// Maximum number of bytes to read a second; 0 for no limit
+    /// Maximum number of bytes to read per second; 0 for no limit
     #[arg(long, value_name = "SIZE", default_value = "100MiB")]
     rate: Size,
     #[command(flatten)]
@@ -67,13 +67,13 @@ pub(crate) struct Export {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Format {
-    /// Any Valkey loads it, too; hash fields lose their own TTLs
+    /// Also loads in any version of Valkey; hash fields lose their own TTLs
     #[value(name = "redis-7.0")]
     Common,
-    /// With the TTLs of hash fields; Valkey does not load it
+    /// Keeps the TTLs of hash fields; Valkey can't load the file
     #[value(name = "redis-7.4")]
     Redis,
-    /// With the TTLs of hash fields; Redis does not load it
+    /// Keeps the TTLs of hash fields; Redis can't load the file
     #[value(name = "valkey-9")]
     Valkey,
 }

@@ -23,10 +23,10 @@ use crate::tool::{Ending, Target};
 
 #[derive(Args)]
 pub(crate) struct Import {
-    /// RDB file or append-only directory of Redis or Valkey, or snapshots of Fulmar; perhaps gzipped; - for stdin
+    /// RDB file or append-only directory of Redis or Valkey, or Fulmar snapshots; may be gzipped; - for stdin
     #[arg(value_name = "FILE", required_unless_present = "from")]
     file: Vec<PathBuf>,
-    /// Running server, or any node of a cluster: redis://HOST:PORT, perhaps with USER:PASSWORD@, or rediss:// for TLS;
+    /// Running server, or any node of a cluster: redis://HOST:PORT, optionally with USER:PASSWORD@, or rediss:// for TLS;
     /// or memcached://HOST:PORT,...
     #[arg(
         long,
@@ -47,7 +47,7 @@ pub(crate) struct Import {
         requires = "from_key_file"
     )]
     from_cert_file: Option<PathBuf>,
-    /// Private key of that certificate (PEM)
+    /// Private key for the client certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "from_cert_file")]
     from_key_file: Option<PathBuf>,
     /// Keep applying the source's writes until Ctrl-C or SIGTERM
@@ -56,7 +56,7 @@ pub(crate) struct Import {
     /// Read the source by SCAN and DUMP even if it allows PSYNC, so that it does not fork
     #[arg(long, conflicts_with = "file")]
     scan: bool,
-    /// Maximum number of bytes to copy a second; 0 for no limit. Writes that are followed by PSYNC never wait
+    /// Maximum number of bytes to copy per second; 0 for no limit. Does not limit the writes that --follow receives through PSYNC
     #[arg(long, value_name = "SIZE", default_value = "100MiB")]
     rate: Size,
     #[command(flatten)]

@@ -42,7 +42,7 @@ pub(crate) struct Arguments {
     /// Average key size
     #[arg(long, value_name = "SIZE", default_value = "32")]
     key_size: Size,
-    /// By how many times compression shortens the values, as compression_ratio in INFO shows
+    /// Original size of the values divided by their compressed size; see compression_ratio in INFO
     #[arg(long, value_name = "RATIO", default_value_t = 1.0)]
     compression_ratio: f64,
     /// Replicas per key range
@@ -57,7 +57,7 @@ pub(crate) struct Arguments {
     /// Flash available to Fulmar on each node, for cold values
     #[arg(long, value_name = "SIZE")]
     node_flash: Option<Size>,
-    /// With --node-flash: fraction of reads that find their value there, from 0 to 1
+    /// With --node-flash: fraction of reads that are served from flash, from 0 to 1
     #[arg(
         long,
         value_name = "SHARE",

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LayoutName {
-    /// Each node has a share of the keys, as in Redis Cluster
+    /// Each node is the primary of some keys, as in Redis Cluster
     Spread,
-    /// One node has all keys and others copy it, as with Redis Sentinel
+    /// One node is the primary of all keys and others replicate it, as with Redis Sentinel
     Whole,
 }
 
@@ -40,7 +40,7 @@ pub(super) enum MinorityMode {
 pub(super) enum UnansweredWrites {
     /// Tell the client that the outcome is unknown, so that nothing is executed twice
     Error,
-    /// Send it to the new owner, as a client library does after it has reconnected
+    /// Resend the write to the new primary, as a client library does after it has reconnected
     Repeat,
 }
 
@@ -79,16 +79,16 @@ pub(super) enum IoChoice {
 pub(super) enum Compression {
     /// Once memory is 80 % full
     Auto,
-    /// Never; what is compressed already stays so
+    /// Do not compress; values that are already compressed stay compressed
     Off,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum ReplicationInfo {
-    /// Each node that takes writes says master, and a replica's line has Fulmar's own fields too
+    /// Every node that accepts writes reports the role master; replica lines in INFO have extra Fulmar fields
     Fulmar,
-    /// In the layout whole only the primary says master, and a replica's line has only Redis's fields
+    /// With --layout whole, only the primary reports the role master; replica lines in INFO have only Redis's fields
     Redis,
 }
 
@@ -104,7 +104,7 @@ pub(super) enum EvictionPolicy {
     #[serde(rename = "s3-fifo", alias = "allkeys-s3-fifo", alias = "allkeys-lfu")]
     #[value(name = "s3-fifo", aliases = ["allkeys-s3-fifo", "allkeys-lfu"])]
     S3Fifo,
-    /// lru or s3-fifo, whichever has lately missed less on a sample of the keys
+    /// lru or s3-fifo, whichever has had fewer recent misses on a sample of the keys
     #[serde(alias = "allkeys-auto")]
     #[value(alias = "allkeys-auto")]
     Auto,

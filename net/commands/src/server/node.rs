@@ -68,7 +68,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("pattern [DRYRUN] [PART index count]")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .ruled_like("flushdb")
-        .docs("7.4.0", "O(all keys)", "Delete the keys of all nodes that match a pattern"),
+        .docs("7.4.0", "O(all keys)", "Delete the keys that match a pattern, on all nodes"),
     job(("prefixes", -1), Group::Server, ALWAYS)
         .syntax("[LOCAL]")
         .only_categories(&[Category::Dangerous])
