@@ -33,7 +33,7 @@ pub(crate) struct Arguments {
 impl Arguments {
     pub(crate) fn run(&self) -> Result<Ending, Box<dyn Error>> {
         if self.pattern.as_bytes().starts_with(b"*") && !self.dry_run && !self.force {
-            return Err("a pattern that begins with * matches keys of any prefix; count them by --dry-run, then use --force".into());
+            return Err("a pattern that begins with * matches keys of any prefix; count them with --dry-run, then use --force".into());
         }
         let (mut node, mut line, mut count) = (self.target.connect()?, Line::new()?, 0);
         let mut ending = Ok(Ending::Well);

@@ -72,7 +72,9 @@ fn ping(
                 && own.is_some()
                 && own == login.tls_cert_file =>
         {
-            Ok("the server answers, but takes its own certificate from no client")
+            Ok(
+                "the server answers, but does not accept its own certificate as a client certificate",
+            )
         }
         Err(error) => Err(error.into()),
     }

@@ -188,7 +188,9 @@ pub(super) fn adopt(mut node: Node) -> Result<Ending, NodeError> {
     if let Some(founder) = founder.filter(|founder| **founder != status.node) {
         let member = status.member(founder);
         let address = member.map_or_else(|| founder.clone(), status::Member::address);
-        outln!("the branch was founded by {address}: adopt it there");
+        outln!(
+            "this side of the partition was founded by {address}: run `fulmar cluster adopt` on that node"
+        );
         return Ok(Ending::Unwell);
     }
     node.ask::<()>(&["ADOPT"])?;

@@ -229,7 +229,7 @@ fn write_all(
     )?;
     writeln!(
         out,
-        "lost:     {} ranges, by decisions of this node",
+        "lost:     {} ranges, in failovers decided by this node",
         status.lost_ranges
     )?;
     write_events(&status.events, out)?;
@@ -271,7 +271,7 @@ fn write_all(
             out,
             "layout:   whole: {primary} is the primary of all keys; nodes without ranges stand by"
         )?,
-        (Some("whole"), None) => writeln!(out, "layout:   spread, on its way to whole")?,
+        (Some("whole"), None) => writeln!(out, "layout:   spread, changing to whole")?,
         (Some(name), None) => writeln!(out, "layout:   {name}")?,
         (None, None) => {}
     }
@@ -298,7 +298,7 @@ fn write_events(events: &Events, out: &mut String) -> std::fmt::Result {
         ),
         (
             events.rolled_back_ranges,
-            "older:    {} ranges went on here from older or incomplete copies",
+            "older:    {} ranges on this node were restored from older or incomplete copies",
         ),
         (
             events.merged_keys,
@@ -319,7 +319,7 @@ pub(super) fn moves(moves: &Moves) -> String {
         "none".to_owned()
     } else {
         format!(
-            "{} copies to fill ({} are being filled), {} primaryships to hand over",
+            "{} copies to fill ({} are being filled), {} primary roles to hand over",
             moves.to_fill, moves.filling, moves.to_hand_over
         )
     };
@@ -328,7 +328,7 @@ pub(super) fn moves(moves: &Moves) -> String {
         text.push_str("; paused");
     }
     if let Some(limit) = moves.limit {
-        text.push_str(&format!("; {limit} copies a node at a time"));
+        text.push_str(&format!("; {limit} copies per node at a time"));
     }
     text
 }
@@ -410,7 +410,7 @@ pub(super) mod tests {
         let text = table(&status, "x");
         assert!(text.contains("provisional: no quorum, as a says"));
         assert!(text.contains("silent"));
-        assert!(text.contains("5 copies to fill (0 are being filled), 0 primaryships"));
+        assert!(text.contains("5 copies to fill (0 are being filled), 0 primary roles"));
         assert!(text.contains("; paused"));
     }
 

@@ -135,9 +135,10 @@ impl<'p> Replay<'p> {
                 Record::Part(payload) => {
                     self.execute(&[b"RESTORE", &entry.key, b"0", payload, b"APPEND"]);
                 }
-                Record::Lacking(kind) => self
-                    .progress
-                    .leave_out(&entry.key, &format!("Fulmar has no type {kind}")),
+                Record::Lacking(kind) => self.progress.leave_out(
+                    &entry.key,
+                    &format!("Fulmar does not support the type {kind}"),
+                ),
                 Record::Library(text) => self.add_library(text),
                 Record::StreamDatabase(_) => {}
             }

@@ -136,7 +136,7 @@ impl Export {
         } else if has_lost || matches!(ending, Ending::Unwell) {
             (
                 Ending::Unwell,
-                format!("switch only if {address} can do without what is named above"),
+                format!("switch only if {address} does not need the data listed above"),
             )
         } else {
             (
@@ -261,7 +261,7 @@ fn read_keys(
         if !server.select(database)? || read(server, std::slice::from_ref(&key))? == 0 {
             progress.leave_out(
                 &key,
-                "they are large, and were gone or unreadable by their turn",
+                "they are large keys, which are exported last, and were gone or unreadable by then",
             );
         }
     }

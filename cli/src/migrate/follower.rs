@@ -98,7 +98,9 @@ impl<'p> Follower<'p> {
                     let (offset, since) = end.get_or_insert_with(|| (None, Instant::now()));
                     *offset = offset.or(source_offset);
                     if offset.is_none() && since.elapsed() > PATIENCE {
-                        return Err(self.replica.loss("before it had named its last write"));
+                        return Err(self
+                            .replica
+                            .loss("before it reported its final replication offset"));
                     }
                     if offset.is_some_and(|offset| self.replica.offset >= offset)
                         && (self.doubts.count() == 0 || since.elapsed() > PATIENCE)

@@ -200,7 +200,9 @@ impl<'p> Loader<'p> {
             (Record::Key(entry), _) => self.begin(entry)?,
             (Record::Library(text), _) => self.load_library(text)?,
             (Record::StreamDatabase(_), _) | (_, Stage::Dropped) => {}
-            (Record::Lacking(kind), _) => self.leave_out(&format!("Fulmar has no type {kind}")),
+            (Record::Lacking(kind), _) => {
+                self.leave_out(&format!("Fulmar does not support the type {kind}"))
+            }
             (Record::Part(payload), Stage::Named) => {
                 self.queue_bytes += self.entry.key.len() + payload.len();
                 self.queue.push((self.entry.clone(), payload.to_vec()));

@@ -94,7 +94,7 @@ impl Snapshot {
             let why = if flash.is_some() {
                 "their records are overwritten or damaged"
             } else {
-                "its cache.flash, or a link to that, must lie beside it"
+                "put its cache.flash, or a link to that file, in the snapshot's directory"
             };
             progress.leave_out_unnamed(format!(
                 "{lost_count} values of {} that were on flash: {why}",

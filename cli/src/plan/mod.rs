@@ -142,7 +142,7 @@ fn write_report(load: &Load, plan: &Plan, out: &mut String) -> std::fmt::Result 
         Limit::Flash => "flash",
         Limit::Cpu => "CPU",
         Limit::Network => "the network",
-        Limit::Copies => "that copies and a quorum survive a loss",
+        Limit::Copies => "the need to keep copies and a quorum after a failure",
     };
     writeln!(out, "{nodes} nodes; what decides is {why}\n")?;
     writeln!(

@@ -53,7 +53,7 @@ pub(super) enum Limit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoPlan {
     #[error(
-        "shares must be from 0 to 1; sizes, cores, zones and the network bandwidth must be above 0"
+        "fractions such as --write-share must be from 0 to 1; sizes, cores, zones and the network bandwidth must be above 0"
     )]
     Input,
     #[error("a node of this size has no memory left for data; raise --node-memory")]

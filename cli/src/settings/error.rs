@@ -22,7 +22,7 @@ pub(crate) enum SettingsError {
         column: usize,
         what: String,
     },
-    #[error("{path} is a configuration of {program}. Here it reads:\n\n{lines}\n`fulmar convert {path} > fulmar.toml` writes that for --config", path = path.display())]
+    #[error("{path} is a configuration of {program}. The equivalent Fulmar settings are:\n\n{lines}\n`fulmar convert {path} > fulmar.toml` writes that for --config", path = path.display())]
     Unconverted {
         path: PathBuf,
         program: &'static str,

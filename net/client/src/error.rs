@@ -53,7 +53,7 @@ pub enum ErrorKind {
     /// The reply has a type that the command never returns. This does not happen with Fulmar's servers,
     /// except when [`get_many`](crate::Client::get_many) and similar methods find a key with another type of
     /// value.
-    #[error("the reply is {0}, which the command never answers")]
+    #[error("the reply is {0}, which is unexpected for this command")]
     UnexpectedReply(&'static str),
     /// The arguments are invalid, and nothing was sent.
     #[error("{0}")]
@@ -80,7 +80,7 @@ pub enum ConnectError {
     #[error("the server refuses clients")]
     Refused,
     /// The server's certificate is invalid, or the server does not use TLS.
-    #[error("the server does not prove by TLS who it is")]
+    #[error("the server's identity could not be verified by TLS")]
     Tls,
     /// The server's answer is not RESP.
     #[error("{0}")]

@@ -23,7 +23,11 @@ fn read_one(seed: String, options: &mut Options) -> Result<String> {
         "redis" => {}
         "rediss" if options.has_tls() => {}
         "rediss" => return Err(Error::invalid("rediss:// needs Options::tls")),
-        _ => return Err(Error::invalid("a seed is host:port, redis:// or rediss://")),
+        _ => {
+            return Err(Error::invalid(
+                "a seed address must be host:port, or a redis:// or rediss:// URL",
+            ));
+        }
     }
     let rest = rest.split('?').next().unwrap_or_default();
     let (rest, "" | "0") = rest.split_once('/').unwrap_or((rest, "")) else {

@@ -59,7 +59,7 @@ pub enum DatagramError {
     #[error("a datagram has {0} bytes")]
     Length(usize),
     /// Its code is wrong: the sender has another secret, or it was damaged.
-    #[error("a datagram's code is wrong")]
+    #[error("a datagram's authentication code is wrong")]
     Mac,
     /// Whole, of a kind that this version doesn't know.
     #[error("a datagram is of unknown kind {0}")]

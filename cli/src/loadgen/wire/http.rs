@@ -162,7 +162,9 @@ impl ResponseParser {
                             len: body.value.len(),
                         }
                     }
-                    Err(_) => Reply::Other("a body that is no JSON object with a string \"value\""),
+                    Err(_) => {
+                        Reply::Other("a body that is not a JSON object with a string \"value\"")
+                    }
                 }
             }
             (Operation::Get, 404) => Reply::Missing,

@@ -86,7 +86,7 @@ pub(crate) enum Reply {
 /// The target's bytes are not a reply in the protocol; the connection cannot be used further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WireError {
-    #[error("reply begins with byte 0x{0:02x}, which is no simple reply type")]
+    #[error("reply begins with byte 0x{0:02x}, which is not a simple reply type")]
     ReplyType(u8),
     #[error("malformed reply line")]
     Line,

@@ -119,7 +119,7 @@ fn judge(name: &str, value: &str) -> Verdict {
         ("-M", "") => Verdict::set("eviction", "noeviction"),
         ("-U", "0") => Verdict::NotNeeded("it is off"),
         ("-d" | "-r", "") | ("-u" | "-P", _) => {
-            Verdict::NotNeeded("the service manager sees to this")
+            Verdict::NotNeeded("the service manager handles this")
         }
         ("logfile", _) | ("-v", "" | "v" | "vv") => {
             Verdict::NotNeeded("the log goes to stderr; see log_level")

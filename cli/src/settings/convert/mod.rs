@@ -123,7 +123,7 @@ impl Translation {
             if matches!((&earlier.verdict, &line.verdict), (Verdict::Setting(one, _), Verdict::Setting(other, _)) if one == other)
             {
                 earlier.verdict = Verdict::NotNeeded(match line.origin.ends_with(" save") {
-                    true => "the shortest period counts, whatever the number of changes",
+                    true => "the shortest interval is used, and the number of changes is ignored",
                     false => "a later line replaces it",
                 });
             }

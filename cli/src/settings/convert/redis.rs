@@ -59,7 +59,7 @@ fn each_line(
         let verdict = match judge(&words[0], &values) {
             None => Verdict::Check("this directive is unknown".into()),
             Some(_) if values.is_empty() => {
-                Verdict::Check("it has no value, or a quote is open".into())
+                Verdict::Check("it has no value, or a quote is not closed".into())
             }
             Some(verdict) => verdict,
         };

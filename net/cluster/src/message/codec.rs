@@ -39,7 +39,7 @@ pub enum MessageError {
     OutOfRange,
     #[error("a message has version {0}")]
     Version(u8),
-    #[error("a message has bytes behind its end")]
+    #[error("a message has trailing bytes")]
     Trailing,
     /// The topology or member in it is invalid.
     #[error(transparent)]

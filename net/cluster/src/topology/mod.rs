@@ -65,9 +65,9 @@ pub struct Topology {
 #[expect(missing_docs, reason = "the texts say what they mean")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Inconsistent {
-    #[error("members are none, too many, or not distinct")]
+    #[error("the member list is empty, too long, or has duplicates")]
     Members,
-    #[error("range {0} is held by a stranger or twice by one node")]
+    #[error("range {0} is held by a non-member or twice by one node")]
     Copies(u16),
     #[error("range {0} has a term above the epoch")]
     Term(u16),

@@ -170,7 +170,7 @@ pub(super) fn answer(
                     .is_some_and(|shared| shared.serving().executes(true)) =>
         {
             return Err(CommandError::script(
-                "ERR this node takes writes, so it needs no branch",
+                "ERR this node takes writes, so CLUSTER BRANCH is not needed",
             ));
         }
         ClusterCommand::Branch => {

@@ -78,7 +78,7 @@ pub(crate) fn parse(
         if is(b"pubsub") {
             subscribers = limit;
         } else if is(b"normal") && (hard_bytes, soft_bytes) != (normal_bytes, 0) {
-            return Err("that of normal clients needs a restart");
+            return Err("changing the limit for normal clients needs a restart");
         }
     }
     Ok(subscribers)

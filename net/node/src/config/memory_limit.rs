@@ -50,9 +50,7 @@ impl MemoryLimit {
             ));
         }
         (bytes > *most).then(|| {
-            format!(
-                "argument must be at most {most}, for which there was address space at the start"
-            )
+            format!("argument must be at most {most}, the address space reserved at startup")
         })
     }
 }

@@ -43,11 +43,11 @@ impl ShareRule {
     pub(crate) fn parse(words: &[&[u8]]) -> Result<Self, String> {
         let (name, options) = words
             .split_first()
-            .ok_or("a rule begins with the name of its share")?;
+            .ok_or("a rule must begin with the name of its share")?;
         let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.iter().all(is_letter) {
             return Err(format!(
-                "the name of a share has 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' or '.'"
+                "the name of a share must have 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' or '.'"
             ));
         }
         let mut rule = Self {
@@ -86,7 +86,7 @@ impl ShareRule {
                 return Err(expected(&format!("1 to {PREFIX_BYTES_MAX} bytes")));
             }
             "PREFIX" if value.ends_with(b"*") => {
-                return Err(expected("the beginning of keys, without a * behind it"));
+                return Err(expected("a key prefix without a * at its end"));
             }
             "PREFIX" if self.prefixes.len() == PREFIXES_MAX => {
                 return Err(format!("a share has at most {PREFIXES_MAX} prefixes"));

@@ -31,7 +31,7 @@ impl Process {
         if rule.min.or(rule.max).is_some()
             && records.rules().all(|rule| rule.name == Share::DEFAULT_NAME)
         {
-            return Err("'default' has all memory until there is another share".into());
+            return Err("'default' has all memory until there is another share; add one before setting MIN or MAX".into());
         }
         Limits::of(records.rules(), self.conditions()).check()
     }

@@ -13,11 +13,11 @@ pub(crate) fn risks(overview: &Value) -> Vec<String> {
     let mut add = |is_so: bool, text: &str| risks.extend(is_so.then(|| text.to_owned()));
     add(
         status["refuses_writes"] == true,
-        "This node hears no majority, and refuses writes.",
+        "This node can't reach a quorum, and refuses writes.",
     );
     add(
         status["provisional"] == true,
-        "This node hears no majority. Its writes are given up when the others return.",
+        "This node can't reach a quorum. Its writes are discarded when the other nodes return.",
     );
     for member in list(&status["members"])
         .iter()
@@ -69,7 +69,7 @@ pub(crate) fn risks(overview: &Value) -> Vec<String> {
     let missing = number(&overview["missing_nodes"]);
     add(
         missing > 0,
-        &format!("The figures lack {missing} of the nodes."),
+        &format!("These statistics do not include {missing} of the nodes."),
     );
     add(
         !list(&status["detours"]).is_empty(),

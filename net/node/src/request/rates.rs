@@ -121,7 +121,7 @@ impl Client {
         if self.is_input_over && self.meter.turn.0 > context.dispatcher.now().time.0 + ms_max {
             self.state.is_closing = true;
             return Err(CommandError::script(
-                "ERR the connection was closed while its user's rate delayed it",
+                "ERR the connection was closed while its user's rate limit delayed it",
             )
             .into());
         }

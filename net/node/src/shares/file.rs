@@ -42,7 +42,7 @@ impl RecordsFile {
         match host.read(&self.path) {
             Ok(text) => records
                 .merge(&text)
-                .map_err(|line| format!("line {line} of {path} is damaged; mend or remove it"))?,
+                .map_err(|line| format!("line {line} of {path} is damaged; fix or remove it"))?,
             // A directory for snapshots that can't be used does not stop a server.
             Err(_) if host.modified(&self.path).is_none() => {}
             Err(error) => {

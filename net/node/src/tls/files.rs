@@ -295,7 +295,7 @@ fn identity(
         let shown = certificate.display();
         let first = Certificate::from_der(&own.cert[0]).map_err(|error| {
             let text = format!(
-                "it is no valid certificate ({error}); see `openssl x509 -text -in {shown}`"
+                "it is not a valid certificate ({error}); see `openssl x509 -text -in {shown}`"
             );
             unfit("--tls-cert-file", certificate, &text)
         })?;
@@ -331,8 +331,8 @@ fn read(files: &dyn Files, flag: &'static str, path: &Path) -> Result<Vec<u8>, T
 
 fn damaged(flag: &'static str, path: &Path, error: &pem::Error) -> TlsError {
     let error = match error {
-        pem::Error::MissingSectionEnd { .. } => "a block of it has no end",
-        pem::Error::IllegalSectionStart { .. } => "a block of it begins wrongly",
+        pem::Error::MissingSectionEnd { .. } => "a PEM block has no END line",
+        pem::Error::IllegalSectionStart { .. } => "a PEM block has a malformed BEGIN line",
         _ => "what is between BEGIN and END is damaged",
     };
     unfit(flag, path, &error)

@@ -108,7 +108,7 @@ pub enum CommandError {
     /// A cluster has one database.
     #[error("ERR {0} is not allowed in cluster mode")]
     OneDatabase(&'static str),
-    #[error("ERR the cluster is spread now, and has only database 0")]
+    #[error("ERR the cluster's layout is now 'spread', which has only database 0")]
     DatabaseClosed,
     #[error("ERR Protocol version is not an integer or out of range")]
     HelloVersionNotAnInteger,
@@ -292,7 +292,9 @@ pub enum CommandError {
     #[error("ERR outcome is unknown: a node that holds a key did not answer in time")]
     OutcomeUnknown,
     /// A write of a transaction is left out, since it might remove what a refused read has not delivered.
-    #[error("OOM command not executed, since an earlier one of the transaction had no memory")]
+    #[error(
+        "OOM command not executed, since an earlier command in the transaction ran out of memory"
+    )]
     SkippedForMemory,
     /// The command has done nothing, and is to be executed as a long one. No client gets this.
     #[error("ERR the command takes long")]

@@ -47,25 +47,25 @@ pub enum RequestError {
     Malformed(httparse::Error),
     #[error("malformed request: a line must end in CRLF")]
     BareLineFeed,
-    #[error("only HTTP/1.0 and HTTP/1.1 are spoken here")]
+    #[error("only HTTP/1.0 and HTTP/1.1 are supported")]
     Version,
     #[error("the request line or the headers are too long")]
     HeadTooLong,
     #[error("ambiguous body length: send either one Content-Length or Transfer-Encoding: chunked")]
     AmbiguousLength,
-    #[error("the only transfer coding known here is chunked")]
+    #[error("the only supported Transfer-Encoding is chunked")]
     TransferCoding,
     #[error("malformed chunked body")]
     Chunk,
     #[error("exactly one valid Host header is needed")]
     Host,
-    #[error("this host name is not served here")]
+    #[error("this host name is not served here; add it to --http-hosts")]
     UnknownHost,
     #[error("a password is needed: send it with Authorization: Basic or Bearer")]
     Unauthorized,
     #[error("this user has no permissions to do this")]
     Forbidden,
-    #[error("the only expectation known here is 100-continue")]
+    #[error("the only supported Expect header is 100-continue")]
     Expectation,
     #[error("the request target must be a path")]
     Target,
@@ -85,9 +85,9 @@ pub enum RequestError {
     KeyTooLong,
     #[error("no such page; keys cannot begin with -/")]
     NoSuchPage,
-    #[error("a key has the methods GET, HEAD, POST, PUT and DELETE")]
+    #[error("a key supports only the methods GET, HEAD, POST, PUT and DELETE")]
     KeyMethod,
-    #[error("a page has the methods GET and HEAD")]
+    #[error("a page supports only the methods GET and HEAD")]
     PageMethod,
     #[error("this method takes no body")]
     UnexpectedBody,

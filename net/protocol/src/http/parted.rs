@@ -48,7 +48,7 @@ impl PartedBody {
                 _ => self.push_rest(data),
             };
             if self.rest.len() > BESIDE_VALUE_BYTES_MAX {
-                let what = "more than 64 KiB beside the value";
+                let what = "more than 64 KiB of JSON outside the value";
                 return Err(RequestError::Body(Error::custom(what)));
             }
         }

@@ -18,10 +18,10 @@ pub enum WireError {
     UnknownKind(u8),
     #[error("a frame has unknown flags")]
     UnknownFlags,
-    #[error("a frame came before the greeting was over")]
+    #[error("a frame arrived before the handshake was complete")]
     TooEarly,
-    #[error("a greeting is of another protocol")]
+    #[error("the handshake uses another protocol")]
     Magic,
-    #[error("a frame's body has not the form of its kind")]
+    #[error("a frame's body is malformed for its kind")]
     Malformed,
 }

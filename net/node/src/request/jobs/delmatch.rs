@@ -68,7 +68,7 @@ pub(super) fn begin(
                 (options, remainder, divisor) = (rest, integer(index)?, integer(count)?);
                 if !(0..divisor).contains(&remainder) || divisor > u16::MAX.into() {
                     return Err(CommandError::Other(
-                        "PART needs an index below a count of at most 65535",
+                        "PART needs a count from 1 to 65535, and an index from 0 to count - 1",
                     )
                     .into());
                 }
@@ -109,7 +109,7 @@ impl Job for Deletion {
         }
         if context.dispatcher.process().is_stopping() {
             return Err(CommandError::Other(
-                "DELMATCH is incomplete: this node stops; send it again",
+                "DELMATCH is incomplete: this node is stopping; send it again",
             )
             .into());
         }

@@ -176,7 +176,7 @@ impl Job for Change {
                 .unwrap_or_else(|| Err("the disk is too slow".into()))
                 .map_err(|error| {
                     refusal(&format!(
-                        "the change holds, but this node has not saved it: {error}"
+                        "the change is in effect, but this node has not saved it: {error}"
                     ))
                 })?,
         }
