@@ -182,7 +182,7 @@ def a_backup_that_would_be_wrong_is_broken_off(context):
                 backup.stdout.read(100_000)
                 _ = cluster.nodes[1].kill() if layout == "spread" else link.ok("SWAPDB", 0, 1)
                 backup.communicate(timeout=25)
-            require(backup.returncode and cluster.nodes[0].log_lines("a backup is given up"), f"in {layout} it counts as complete")
+            require(backup.returncode and cluster.nodes[0].log_lines("a backup by SYNC was aborted"), f"in {layout} it counts as complete")
 
 
 @check(timeout=60, **ONCE)

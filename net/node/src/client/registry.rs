@@ -188,7 +188,7 @@ impl Clients {
             return;
         }
         self.refused_ms.store(now_ms, Ordering::Relaxed);
-        tracing::warn!(client = %client.address, "a wrong password");
+        tracing::warn!(client = %client.address, "authentication failed: a client sent a wrong password");
     }
 
     /// Adds a client, and returns its state with a new id.

@@ -70,7 +70,7 @@ impl Control<'_> {
             || turn_ms >= LONG_TURN_MS && Bug::BusyNodeFallsSilent.is_on();
         match (std::mem::replace(&mut watch.has_hung_core, hangs), hangs) {
             (false, true) => self.fall_silent(core, turn_ms),
-            (true, false) => tracing::warn!("all cores run again"),
+            (true, false) => tracing::warn!("no core is stuck any longer"),
             _ => {}
         }
         if !hangs && (is_overloaded || keeps_waiting) {

@@ -43,8 +43,7 @@ pub(crate) fn report_drain(process: &Process) -> Option<Unsaved> {
     tracing::warn!(
         ranges,
         writes,
-        "the drain gave up {ranges} ranges without a complete copy elsewhere, and {writes} writes to others that no \
-         copy had confirmed"
+        "the drain gave up {ranges} ranges without a complete copy elsewhere, and {writes} writes to other ranges that no replica had acknowledged"
     );
     Some(unsaved)
 }

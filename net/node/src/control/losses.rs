@@ -20,7 +20,7 @@ impl Control<'_> {
         if let ranges @ 1.. = outcome.rolled_back_ranges {
             tracing::warn!(
                 ranges,
-                "ranges go on from older or incomplete copies: what these lack is lost, unless a node returns with it"
+                "ranges were restored from older or incomplete copies: the missing writes are lost, unless a node that has them rejoins"
             );
         }
         let status = &mut self.admin_status;
@@ -34,7 +34,7 @@ impl Control<'_> {
         if was_inexact && is_failover || outcome.torn_ranges > 0 {
             status.inexact_failovers += 1;
             tracing::warn!(
-                "this node takes over before it had caught up, and may have parts of transactions"
+                "this node became a primary before it had caught up, and may have applied only parts of transactions"
             );
         }
         status.writes_behind += writes_behind;
@@ -46,8 +46,8 @@ impl Control<'_> {
             tracing::error!(
                 writes,
                 ranges,
-                "this node was deposed while alive, and gives up {writes} confirmed writes that the new primaries had not \
-                 acknowledged, and {ranges} ranges of which they had no whole copy"
+                "a failover replaced this node while it was still running; it steps down and gives up {writes} confirmed writes that the new primaries had not \
+                 acknowledged, and {ranges} ranges of which they had no complete copy"
             );
         }
         self.shared.admin.publish_status(status.clone());
@@ -71,7 +71,7 @@ impl Control<'_> {
             tracing::info!(
                 ranges,
                 writes_behind,
-                "promoted copies that had all writes they were told of"
+                "promoted copies that were not missing any known write"
             );
         }
     }

@@ -399,7 +399,9 @@ impl<'n> Control<'n> {
                     let is_adopted =
                         name.is_some_and(|name| self.coordinator.handle_adopt(now, name));
                     if !is_adopted {
-                        tracing::warn!("cannot adopt: this node no longer has a branch of its own");
+                        tracing::warn!(
+                            "cannot adopt: this node no longer leads a minority side of a partition; see `fulmar cluster status`"
+                        );
                     }
                 }
                 AdminRequest::Rebalance(moves) => self.coordinator.handle_rebalance(now, moves),

@@ -48,7 +48,7 @@ impl Control<'_> {
         if let ranges @ 1.. = status.counters.lost_ranges - self.admin_status.counters.lost_ranges {
             tracing::error!(
                 ranges,
-                "keys are lost: no member had a whole copy of their ranges; a node that returns with one brings them back"
+                "keys are lost: no member had a complete copy of their ranges; a node that returns with one brings them back"
             );
         }
         if status != self.admin_status {
@@ -84,7 +84,8 @@ impl Control<'_> {
                 )
             }
             _ if self.step_downs.is_successor => {
-                "waiting for the writes of a small node that has stepped down".to_owned()
+                "waiting for the writes of a node that has stepped down for lack of memory"
+                    .to_owned()
             }
             _ if lacks_room && !Bug::HidesLackOfRoom.is_on() => NO_ROOM.to_owned(),
             _ if self.process.merges_count() > 0 => MERGING.to_owned(),

@@ -91,7 +91,7 @@ impl Control<'_> {
             && now >= refusals.may_step_down_at
         {
             tracing::warn!(
-                "this node has no room for the keys of a returning one, and leaves its ranges to the larger members"
+                "this node has no room for the keys that a rejoining node brings back, so it leaves its ranges to members with more memory"
             );
             refusals.may_step_down_at = now.plus_ms(PAUSE_MS << refusals.doublings_count);
             refusals.doublings_count = DOUBLINGS_MAX.min(refusals.doublings_count + 1);

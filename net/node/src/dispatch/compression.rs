@@ -159,7 +159,7 @@ impl Dispatcher<'_> {
 /// Trains dictionaries on another thread.
 pub(super) fn learn(lesson: Lesson, host: &dyn Host) {
     if let Err(error) = host.in_background("learn", Box::new(|| lesson.learn())) {
-        tracing::warn!("cannot start a thread to learn dictionaries: {error}");
+        tracing::warn!("cannot start a thread to train compression dictionaries: {error}");
     }
 }
 

@@ -103,7 +103,7 @@ impl OpenedFlash {
             })?;
             tracing::info!(
                 bytes = config.bytes_max,
-                "cold strings that may be evicted go to {}",
+                "flash is on: cold evictable strings go to {}",
                 config.file().display()
             );
             let dictionaries_max = usize::try_from(all.memory_bytes_max / DICTIONARIES_DIVISOR)

@@ -393,7 +393,7 @@ impl InboundNodeSession {
                 Err(Halt::Wait(event)) => return Some(stop_for(event, context)),
                 Err(_) => {
                     tracing::warn!(
-                        "a long message of another node is dropped, since memory is short"
+                        "a large message from another node was dropped, since memory is short"
                     );
                     (self.published, self.is_message_dropped) = (Vec::new(), true);
                 }

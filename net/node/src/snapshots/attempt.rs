@@ -111,7 +111,7 @@ pub(super) fn release_stalled(state: &mut State) {
     if let Some(attempt) = &state.stalled
         && let Some(outcome) = attempt.file.take_outcome()
     {
-        tracing::info!("the disk of the snapshots answers again");
+        tracing::info!("the disk of --snapshot-dir is responding again");
         if outcome.is_ok() && matches!(*lock(&attempt.ending), Some(Ok(_))) {
             state.replaceable = Some(attempt.id);
         }

@@ -154,7 +154,7 @@ impl Early {
         {
             tracing::warn!(
                 shard = shard.0,
-                "clients have written very many keys, so the snapshot's other evictable keys are left out"
+                "clients have written too many keys during loading, so the snapshot's other evictable keys are left out"
             );
         }
         notes.charge();

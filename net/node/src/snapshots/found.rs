@@ -90,7 +90,7 @@ impl Found {
                 let summary = &contents.summary;
                 found.serves_early = snapshots.serves_while_loading
                     && reason_to_wait(summary, policies, config)
-                        .inspect(|why| tracing::warn!("clients wait for the snapshot, since {why}"))
+                        .inspect(|why| tracing::warn!("clients wait for the snapshot to load despite --serve-while-loading, since {why}"))
                         .is_none();
                 found.is_kept =
                     host.read(&snapshots.kept_file()).ok() == Some(mark_of(contents.id()));

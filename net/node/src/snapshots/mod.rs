@@ -299,7 +299,7 @@ impl Snapshots {
         let age_max = self.config.as_ref().map(|config| config.age_max.as_secs());
         if let Some(age_max) = age_max.filter(|&most| most < seconds.into()) {
             tracing::warn!(
-                "snapshots are {seconds} s apart now, but after a crash only one of the last {age_max} s is loaded; raise --snapshot-max-age"
+                "snapshots are {seconds} s apart now, but after a crash a snapshot is loaded only if it is at most {age_max} s old; raise --snapshot-max-age"
             );
         }
         lock(&self.state).every = (seconds > 0).then(|| Duration::from_secs(seconds.into()));

@@ -40,7 +40,7 @@ impl Watchdog {
             if self.waited_ms % LOG_MS < gap_ms {
                 let (seconds, mib) = (self.waited_ms / 1_000, written_bytes >> 20);
                 tracing::warn!(
-                    "the snapshot has waited {seconds} s for the disk, which has taken {mib} MiB"
+                    "the snapshot has waited {seconds} s for the disk; {mib} MiB are written so far"
                 );
             }
         }

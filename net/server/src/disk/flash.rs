@@ -52,7 +52,7 @@ impl FlashFiles for System {
         };
         if is_copied_on_write(&file) {
             tracing::warn!(
-                "{} is copied on write, so it can fill its disk; remove it, and the next one will not be",
+                "{} is a copy-on-write file, so it can fill its disk; remove it, and the next start creates it without copy-on-write",
                 path.display()
             );
         }

@@ -317,7 +317,7 @@ impl Reader {
         {
             tracing::error!(
                 ranges = missing,
-                "keys are lost: the snapshot is of one node of a cluster; `fulmar import` restores those of all nodes"
+                "keys are lost: the snapshot is from only one node of a cluster; `fulmar import` restores those of all nodes"
             );
         }
         let mut state = lock(&snapshots.state);

@@ -124,7 +124,7 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
         .map_err(|error| error.to_string())?;
     if !std::mem::take(&mut state.orphans).is_empty() && state.replaceable.take().is_some() {
         tracing::warn!(
-            "this node's snapshot has ranges that their new holders have yet to save. {}",
+            "this node's snapshot has ranges that moved to other nodes, which have not saved them yet. {}",
             crate::snapshots::found::KEPT
         );
     }

@@ -135,7 +135,7 @@ impl Job for Transfer {
             .get_or_insert_with(|| now.plus_ms(PATIENCE_MS));
         match self.ranges.last() {
             _ if now >= deadline || context.dispatcher.process().is_stopping() => {
-                tracing::warn!(client = %client.state.address, cause = self.failure, "a backup is given up");
+                tracing::warn!(client = %client.state.address, cause = self.failure, "a backup by SYNC was aborted");
             }
             Some(_) if now < self.not_before => return Err(Event::Tick.into()),
             Some(&range) => {
