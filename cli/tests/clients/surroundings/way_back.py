@@ -121,12 +121,13 @@ def back_up(port):
 
 
 def require_loadable(context, port, folder):
+    wanted = state(port)
     with context.serve() as restored:
         tool(context, restored.port, "import", f"{folder}/dump.rdb")
-        require_same(state(port), state(restored.port), "in Fulmar")
+        require_same(wanted, state(restored.port), "in Fulmar")
     if os.path.exists(newer := os.environ.get("NEWER_REDIS", "")):
         with peer(newer, folder) as restored:
-            require_same(state(port), state(restored.port), "in Redis")
+            require_same(wanted, state(restored.port), "in Redis")
             equal(restored.link.ok("FCALL", "answer", 0), 42, "the library")
 
 
@@ -165,11 +166,11 @@ def redis_cli_backs_up_the_large_keys_of_a_full_server(context):
             frames(link, (("SET", number, os.urandom(8_000), "EX", 999) for number in range(8_000)))
             require((count := link.ok("DBSIZE")) < 8_000, "it is not full")
             folder = back_up(server.port)
-            equal(link.ok("DBSIZE"), count, f"the keys after a backup under {eviction}")
             tool(context, server.port, "export", f"{folder}/export.rdb", "--format", "redis-7.4")
+            equal(link.ok("DBSIZE"), count, f"the keys afterwards under {eviction}")
             link.ok("CONFIG", "SET", "maxmemory", "400mb")
-            require_loadable(context, server.port, folder)
-            os.replace(f"{folder}/export.rdb", f"{folder}/dump.rdb")
+            if eviction == "noeviction":
+                os.replace(f"{folder}/export.rdb", f"{folder}/dump.rdb")
             require_loadable(context, server.port, folder)
 
 

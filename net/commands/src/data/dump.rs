@@ -60,6 +60,8 @@ pub(crate) fn payload_of(item: &Item<'_>) -> Vec<u8> {
 }
 
 fn dump(call: &mut Call<'_>) -> Replied {
+    // An export must not evict the keys that it has yet to read.
+    call.keys.lend_for_parts();
     let mut entry = call.keys.entry(call.args[1]);
     if let Some(Value::Collection(collection)) = entry.peek() {
         let (kind, len, bytes) = (collection.kind(), collection.len(), entry.footprint());

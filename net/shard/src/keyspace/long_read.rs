@@ -41,6 +41,9 @@ impl LongRead {
         now: Now,
         reply: &mut dyn ValueSink,
     ) -> Progress {
+        if let Some(budget) = shards.budget().filter(|_| !self.has_room()) {
+            budget.lend_for_parts();
+        }
         let (shard, key) = shards.locate(&self.key.1);
         shard.long_read_step(
             &key.in_database(self.key.0),

@@ -182,6 +182,12 @@ impl<'s> Keyspace<'s> {
         self.shards.budget()
     }
 
+    /// See [`Budget::lend_for_parts`](crate::Budget::lend_for_parts).
+    pub fn lend_for_parts(&self) -> usize {
+        self.budget()
+            .map_or(usize::MAX, |budget| budget.lend_for_parts())
+    }
+
     /// The buffers for which it has reserved memory so far are freed.
     pub fn release_reserved(&mut self) {
         self.copies = None;

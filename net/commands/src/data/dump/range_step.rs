@@ -22,7 +22,7 @@ const STEP_BYTES_MAX: usize = 256 << 10;
 /// and each key's name, deadline and payload. A large key has its size in place of a payload, or a null if there is no room to copy it.
 pub(crate) fn step(call: &mut Call<'_>) -> Replied {
     let cursor = parse_cursor(call.args[3]).ok_or(CommandError::InvalidCursor)?;
-    let room = lend(call);
+    let room = call.keys.lend_for_parts();
     let (now, entry) = (call.keys.now(), call.keys.entry(call.args[2]));
     let (mut found, mut bytes, mut flagged_count) = (Vec::new(), 0, 0);
     let next = entry.scan_range((cursor, KEYS_PER_STEP), &mut |item, footprint| {
@@ -62,7 +62,7 @@ pub(crate) fn step(call: &mut Call<'_>) -> Replied {
 /// payload, which gets no checksum. The cursor is 0 at the start, and again after the last part.
 pub(crate) fn part(call: &mut Call<'_>) -> Replied {
     let (key, mut bytes) = (call.args[2], Vec::new());
-    lend(call);
+    call.keys.lend_for_parts();
     let id = match integer(call.args[3])? {
         0 => begin(call, &mut bytes)?,
         id => id.cast_unsigned(),
@@ -101,10 +101,4 @@ fn begin(call: &mut Call<'_>, out: &mut Vec<u8>) -> Parsed<u64> {
             .begin_string_read(key)
             .ok_or(CommandError::Other("a key can't be read in parts")),
     }
-}
-
-fn lend(call: &Call<'_>) -> usize {
-    call.keys
-        .budget()
-        .map_or(usize::MAX, |budget| budget.lend_for_parts())
 }
