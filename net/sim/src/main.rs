@@ -30,7 +30,7 @@ struct Arguments {
     /// Put each bug back in turn, and fail if one is not found within 2,000 seeds
     #[arg(long, conflicts_with = "bug")]
     find_bugs: bool,
-    /// Run only the seeds whose plan mentions this, such as StopAll or Guard
+    /// Run only the seeds whose plan mentions this, such as StopAll; join several words with +
     #[arg(long, value_name = "WORD")]
     with: Option<String>,
     /// List all seeds that have a finding, instead of shrinking the first
@@ -83,9 +83,8 @@ fn main() -> ExitCode {
         Duration::from_secs(minutes.saturating_mul(60))
     });
     let mut totals = Totals::default();
-    let is_wanted = |&seed: &u64| {
-        (arguments.with.as_ref()).is_none_or(|word| Plan::new(seed).to_string().contains(word))
-    };
+    let is_wanted =
+        |&seed: &u64| (arguments.with.as_ref()).is_none_or(|word| mentions(&Plan::new(seed), word));
     if !(0..count.min(SEEDS_PER_BUG_MAX)).any(|step| is_wanted(&first.wrapping_add(step))) {
         eprintln!("no plan of these seeds matches; --with needs the spelling that --trace prints");
         return ExitCode::from(2);
@@ -112,6 +111,11 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(totals.findings > 0 || !idle.is_empty()))
 }
 
+fn mentions(plan: &Plan, words: &str) -> bool {
+    let text = plan.to_string();
+    words.split('+').all(|word| text.contains(word))
+}
+
 /// Stable Rust has no `cfg` for overflow checks, so this tries one.
 fn has_checks() -> bool {
     let hook = std::panic::take_hook();
@@ -126,7 +130,7 @@ fn finds(bug: Bug, word: &str, first: u64) -> bool {
     for seed in (0..SEEDS_PER_BUG_MAX).map(|step| first.wrapping_add(step)) {
         let mut plan = Plan::new(seed);
         plan.bug = Some(bug);
-        if plan.to_string().contains(word)
+        if mentions(&plan, word)
             && let Some(finding) = run_or_exit(&plan, seed).finding
             && run(&Plan::new(seed)).finding.is_none()
         {

@@ -276,6 +276,8 @@ impl Connection {
         let reply = match self.port {
             Port::Http => http::decode(&mut rest),
             Port::Memcached => memcached::decode(&mut rest),
+            // SYNC's file is not RESP. The client leaves in the middle of it.
+            _ if rest.starts_with(b"$EOF:") => return Poll::Ready(None),
             _ => self
                 .framing
                 .find_end(rest)
