@@ -35,7 +35,7 @@ groups:
         expr: fulmar_cluster_provisional == 1 or fulmar_cluster_refuses_writes == 1
         for: 10s
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} hears no majority"}
+        annotations: {summary: "{{ $labels.instance }} cannot reach a quorum"}
       - alert: FulmarDetour
         expr: fulmar_cluster_detour > 0
         for: 1m
