@@ -7,7 +7,7 @@ use fulmar_sim::{Bug, Excuse, Plan, run, shrink};
 
 /// `.ci/long seeds` runs more, and checks that no checker is idle.
 const SEEDS_COUNT: u64 = 10;
-const SEEDS_OF_MENDED_FAULTS: [u64; 8] = [
+const SEEDS_OF_MENDED_FAULTS: [u64; 9] = [
     // The strings of a small node expire, and the tables of compression leave no room for its replicas.
     54_993_777_588_294,
     // The only snapshot of a range is from a branch that began it empty.
@@ -24,6 +24,8 @@ const SEEDS_OF_MENDED_FAULTS: [u64; 8] = [
     255_995_538_500_166,
     // A quorum goes on with a copy that began empty in a branch, while the holders of its confirmed keys live.
     35_133_972_390_214,
+    // A transaction may have run beyond a partition, and its repetition gets BUSY.
+    89_672_959_997_271,
 ];
 
 #[test]

@@ -564,7 +564,12 @@ impl Gather {
                 Encoder::new(&mut reply, version).null_array();
                 return reply;
             }
-            Some(error) if self.is_queue && !self.has_run || hides && !self.is_queue => {
+            Some(mut error) if self.is_queue && !self.has_run || hides && !self.is_queue => {
+                // Only a repetition was refused.
+                let may_have_written = |one: &Whole| one.may_be_begun && one.spec.is_write();
+                if self.commands.iter().any(may_have_written) {
+                    error = encode(&CommandError::OutcomeUnknown);
+                }
                 note_error(&error);
                 return if hides {
                     encode(&CommandError::TryAgain)
