@@ -130,7 +130,10 @@ pub(crate) fn check_errors(
             excuse(
                 Excuse::PartialWrite,
                 is_full && has_several_slots(case) && !timeline.setup.is_one_server(),
-            ) || excuse(Excuse::RefusedRepeat, is_full && timeline.was_struck(case))
+            ) || excuse(
+                Excuse::RefusedRepeat,
+                (is_full || traits.asks_too_much) && timeline.was_struck(case),
+            )
         }
         (Some(Failure::Unknown), _) if text.contains("BUSY") => has_long_script(),
         (Some(Failure::Unknown), _) if text.contains("Script ended") => {

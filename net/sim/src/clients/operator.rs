@@ -100,7 +100,10 @@ async fn stop_all(client: &mut Client) -> Option<()> {
         }
         client.sleep(20 * MS).await;
     }
-    for connection in &mut connections {
+    for (machine, connection) in connections.iter_mut().enumerate() {
+        // The node closes this connection before it counts as stopping.
+        let now = client.now();
+        client.checkers().timeline.stopped_at[machine] = Some(now);
         connection.call(command!["SHUTDOWN", "FORCE"]).await;
     }
     Some(())
