@@ -201,7 +201,7 @@ impl<'p> Loader<'p> {
             (Record::Library(text), _) => self.load_library(text)?,
             (Record::StreamDatabase(_), _) | (_, Stage::Dropped) => {}
             (Record::Lacking(kind), _) => {
-                self.leave_out(&format!("Fulmar does not support the type {kind}"))
+                self.leave_out(&format!("Fulmar does not support the type {kind}"));
             }
             (Record::Part(payload), Stage::Named) => {
                 self.queue_bytes += self.entry.key.len() + payload.len();
