@@ -106,7 +106,7 @@ def what_is_lacking_or_damaged_is_named(context):
         require(target.ok("DBSIZE") == 0, "keys of a damaged file were stored")
         path.write_bytes(whole)
         report = tool(context, server.port, "import", path, exit_code=1)
-        for text in ("imported 2 keys", '1 ("array"): Fulmar has no type array', "no type vectorset", "no database 2"):
+        for text in ("imported 2 keys", '1 ("array"): Fulmar does not support the type array', "the type vectorset", "no database 2"):
             require(text in report, report)
         require(target.ok("XAUTOCLAIM", "jobs", "g", "eve", 3_600_000, 0, "JUSTID")[1] == [b"9999999999999-1"],
                 "the released entry can't be claimed")

@@ -115,7 +115,7 @@ mod tests {
             ("pubsub 1 1 -1", "Error in hard"),
             ("pubsub 99999999999999999999 0 0", "Error in hard"),
             ("pubsub 9999999999999gb 0 0", "Error in hard"),
-            ("normal 0 0 0", "that of normal"),
+            ("normal 0 0 0", "changing the limit"),
         ] {
             let error = changed(text).expect_err(text);
             assert!(error.starts_with(expected), "{text}: {error}");
