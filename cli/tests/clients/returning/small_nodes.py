@@ -138,16 +138,23 @@ def what_is_deleted_at_a_full_small_node_stays_gone(context):
         equal([small.call("EXISTS", *keys[:100]), small.call("DBSIZE")], [0, len(keys) - 100], "deleted keys, and all")
 
 
+def fail_over_to_small_node(cluster):
+    """Kills a primary that has saved more keys than its replica can hold. Returns these keys."""
+    large, small, voter = cluster.nodes
+    small.flags["max_memory"], voter.flags["vote_only"] = "24MiB", True
+    start_with_snapshots(cluster)
+    keys = [f"key:{number}" for number in range(8_000)]
+    write(large, [*(("SET", key, os.urandom(4_000)) for key in keys), ("SAVE",)])
+    large.kill()
+    wait_until(lambda: cluster.owners() == [small], 20, "its replica takes over", 0.1)
+    return keys
+
+
 @check(timeout=120, shards=(1,), only="fulmar")
 def a_successor_saves_the_writes_of_the_node_that_stepped_down(context):
     with Cluster(context, 3, start=False, layout="whole", eviction="noeviction", minority="refuse") as cluster:
-        large, small, voter = cluster.nodes
-        small.flags["max_memory"], voter.flags["vote_only"] = "24MiB", True
-        start_with_snapshots(cluster)
-        keys = [f"key:{number}" for number in range(8_000)]
-        write(large, [*(("SET", key, os.urandom(4_000)) for key in keys), ("SAVE",)])
-        large.kill()
-        wait_until(lambda: cluster.owners() == [small], 20, "its replica takes over", 0.1)
+        large, small, _ = cluster.nodes
+        keys = fail_over_to_small_node(cluster)
         write(small, [("DEL", *keys[:100])])
         large.start()
         wait_until(lambda: large.info("persistence")["rdb_saves"] != "0", 40, "the large node saves", 0.2)
@@ -210,11 +217,7 @@ def a_new_replica_lags_by_no_more_bytes_than_there_are(context):
 def a_cluster_stop_waits_for_a_node_that_steps_down(context):
     with Cluster(context, 3, start=False, layout="whole", eviction="noeviction", minority="refuse") as cluster:
         large, small, voter = cluster.nodes
-        small.flags["max_memory"], voter.flags["vote_only"] = "24MiB", True
-        start_with_snapshots(cluster)
-        write(large, [*(("SET", number, os.urandom(4_000)) for number in range(8_000)), ("SAVE",)])
-        large.kill()
-        wait_until(lambda: cluster.owners() == [small], 20, "its replica takes over", 0.1)
+        fail_over_to_small_node(cluster)
         large.start()
         wait_until(lambda: small.log_lines("leaves its ranges"), 30, "it steps down", 0.02)
         wait_until(lambda: cluster.owners(voter) == [large], 10, "the large node takes over", 0.002)
