@@ -40,6 +40,8 @@ subjectAltName = DNS:localhost, IP:127.0.0.1
 basicConstraints = CA:FALSE
 [named]
 subjectAltName = DNS:cache.test
+[name_only]
+subjectAltName = DNS:localhost
 [server_only]
 subjectAltName = DNS:localhost, IP:127.0.0.1
 extendedKeyUsage = serverAuth

@@ -12,7 +12,7 @@ from cluster_data import require_all, write_all
 from cluster_load import Load
 from harness import Skip, require, wait_until
 from redis_py import equal
-from tls import npm_clients, output_of, refused, s_client, trusting
+from tls import npm_clients, output_of, refused, s_client, serving, trusting
 
 try:
     import redis
@@ -156,6 +156,20 @@ def logins_of_tools(context):
                     ([], [f"rediss://ann:wrong@{place}", *shown], False)):
                 code, _, errors = output_of("env", *environment, *tool, *login)
                 equal(code == 0, is_let_in, f"{tool} {login}: {errors}")
+
+
+@check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")
+def loadgen_checks_each_target_by_its_own_name(context):
+    with Certificates() as made:
+        pair = made.issue("second", made.root, "name_only")
+        flags = {"tls_cert_file": pair.certificate, "tls_key_file": pair.key}
+        with serving(context, made) as first, serving(context, made, **flags) as second:
+            for host, is_right in ("localhost", True), ("127.0.0.1", False):
+                code, _, errors = output_of(
+                    os.path.join(os.path.dirname(context.server), "loadgen"), "-n", 100, "-c", 2, "--tls",
+                    "--tls-ca-cert-file", made.authority, "--tls-cert-file", made.client.certificate, "--tls-key-file", made.client.key,
+                    "--target", f"127.0.0.1:{first.tls_port},{host}:{second.tls_port}")
+                equal(code == 0, is_right, f"{host}: {errors}")
 
 
 if __name__ == "__main__":

@@ -47,7 +47,8 @@ pub(super) struct Worker {
     shared: Arc<Shared>,
     coordinator: SyncSender<Event>,
     addresses: Arc<[SocketAddr]>,
-    beginning: Beginning,
+    /// One for each address, since each has its own name in its certificate.
+    beginnings: Vec<Beginning>,
     poll: Poll,
     timer: Timer,
     connections: Vec<Connection>,
@@ -80,10 +81,15 @@ impl Worker {
         coordinator: SyncSender<Event>,
         addresses: Arc<[SocketAddr]>,
     ) -> io::Result<Self> {
-        let first = config.targets().next().unwrap_or_default();
-        let host = first.rsplit_once(':').map_or(first, |(host, _)| host);
-        let certificates = config.certificates.as_ref();
-        let beginning = Beginning::new(config.login.credentials(), certificates, host)?;
+        let beginnings = config.targets().map(|target| {
+            let host = target.rsplit_once(':').map_or(target, |(host, _)| host);
+            Beginning::new(
+                config.login.credentials(),
+                config.certificates.as_ref(),
+                host,
+            )
+        });
+        let beginnings = beginnings.collect::<io::Result<_>>()?;
         let poll = Poll::new()?;
         let timer = Timer::new(poll.registry(), TIMER_TOKEN)?;
         Ok(Self {
@@ -92,7 +98,7 @@ impl Worker {
             shared,
             coordinator,
             addresses,
-            beginning,
+            beginnings,
             poll,
             timer,
             connections: Vec::new(),
@@ -218,8 +224,8 @@ impl Worker {
         let registry = self.poll.registry();
         // Addresses are assigned round-robin across the connections of all threads.
         let number = self.connections.len() * self.config.threads + self.thread;
-        let address = self.addresses[number % self.addresses.len()];
-        let beginning = &self.beginning;
+        let target = number % self.addresses.len();
+        let (address, beginning) = (self.addresses[target], &self.beginnings[target]);
         let connection = Connection::connect(address, registry, token, exchange, beginning, now)
             .map_err(|source| self.cannot_connect(source))?;
         self.connections.push(connection);
