@@ -156,6 +156,9 @@ pub(crate) fn level(asked: Option<Level>) -> LogLevel {
     asked.or(of_all).unwrap_or(Level::Info).into()
 }
 
+/// This module's only message is a false alarm: a short snapshot has closed its file before glommio could probe it.
+const SILENCED: &str = "glommio::reactor=off";
+
 /// Filters events by `level`, except in modules that have their own level in `FULMAR_LOG`.
 fn filter(level: LogLevel) -> EnvFilter {
     let level = match level {
@@ -167,7 +170,7 @@ fn filter(level: LogLevel) -> EnvFilter {
         LogLevel::Trace => LevelFilter::TRACE,
     };
     // If several levels have no module, the last one counts.
-    let all = EnvFilter::try_new(format!("{},{level}", modules()));
+    let all = EnvFilter::try_new(format!("{SILENCED},{},{level}", modules()));
     all.unwrap_or_else(|_| EnvFilter::new(level.to_string()))
 }
 
