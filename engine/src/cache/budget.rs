@@ -40,6 +40,8 @@ pub trait Supply: Send {
 /// Why a cache asks for memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
+    /// It would make pages resident before they are needed. Less than it asks for is of no use.
+    Ahead,
     /// It would have to evict.
     Growth,
     /// It has nothing left to evict, and a write would fail.
@@ -147,7 +149,7 @@ impl Cache {
     #[cold]
     pub(super) fn grow_ahead(&mut self, bytes: usize) {
         if self.supply_bytes() >= PLENTY_FACTOR * bytes {
-            self.grow_limit_by(bytes, Need::Growth);
+            self.grow_limit_by(bytes, Need::Ahead);
         }
     }
 

@@ -226,6 +226,8 @@ impl Shard {
         goes_on: &mut dyn FnMut(&Cache) -> bool,
     ) -> Option<()> {
         let _reserve = self.budget.clone().and_then(|budget| {
+            // Pages that it has freed would otherwise wait for a tick, while other shards evict.
+            budget.note_if_unused(&self.cache);
             budget.collect_unused(self);
             budget
                 .is_full()

@@ -10,7 +10,7 @@ use fulmar_engine::limits::PAGE_BYTES;
 
 use super::balance::{Allotment, Balance, Transfer};
 use super::share_balance::ShareBalance;
-use crate::memory::{Budget, has_unused, limit_of};
+use crate::memory::{Budget, limit_of};
 
 /// The most transfers at a time, so that a shard that fills fast gets memory from several others.
 const TRANSFERS_MAX: usize = 8;
@@ -114,9 +114,7 @@ impl Balancer {
                     self.shares.visit(place, cache);
                 }
                 self.common_bytes[place] = cache.common_bytes();
-                if has_unused(cache) && self.allotments.len() > 1 {
-                    self.budget.note_unused();
-                }
+                self.budget.note_if_unused(cache);
                 Allotment::of(cache)
             });
             self.allotments[place] = allotment.unwrap_or(self.allotments[place]);

@@ -40,7 +40,7 @@ pub use self::policy::{
     Denial, Input, OVERDRAFT_BYTES_MAX, Purpose, UNASKED_BYTES_MAX, Writes, share_reserve_bytes,
 };
 pub use self::room::{Engines, Held, Shortage};
-pub(crate) use self::room::{has_unused, limit_of};
+pub(crate) use self::room::limit_of;
 use self::shares::Division;
 pub use self::transit::Transit;
 use self::transit::Turn;

@@ -84,13 +84,25 @@ impl Budget {
         self.has_unused.store(true, Relaxed);
     }
 
+    /// The same if this engine has, and there is another that could use it.
+    pub(crate) fn note_if_unused(&self, cache: &Cache) {
+        if self.shards_count() > 1 && has_unused(cache) {
+            self.note_unused();
+        }
+    }
+
     /// Takes some of that back if little is free, so that no other shard evicts meanwhile. To be called between writes.
     /// It goes step by step, since the shard may need its pages again, and returning them to the system takes time.
     #[inline]
     pub fn collect_unused(&self, held: &mut dyn Held) {
-        if self.has_unused.load(Relaxed) && self.available() < COLLECTED_BYTES.cast_signed() {
+        if self.has_unused.load(Relaxed) && self.is_nearly_used_up() {
             self.collect(held);
         }
+    }
+
+    /// All shards may be written at once.
+    fn is_nearly_used_up(&self) -> bool {
+        self.available() < (COLLECTED_BYTES * self.shards_count()).cast_signed()
     }
 
     #[cold]
@@ -107,7 +119,7 @@ impl Budget {
         let mut may_have_more = false;
         for place in 0..self.shards_count() {
             may_have_more |= self.with(place, held, collect) != Some(false);
-            if self.available() >= COLLECTED_BYTES.cast_signed() {
+            if !self.is_nearly_used_up() {
                 return;
             }
         }
@@ -221,16 +233,18 @@ impl Budget {
     fn take(&self, bytes_max: usize, floor: isize) -> usize {
         let mut taken = 0;
         let take = |free: isize| {
-            // When little is left, no shard takes what the others will need.
             let above = (free - floor).max(0).unsigned_abs();
-            taken = (above / (2 * self.shards_count()))
-                .max(PAGE_BYTES)
-                .min(bytes_max);
+            taken = self.part_of(above).max(PAGE_BYTES).min(bytes_max);
             (taken <= above).then(|| free - taken.cast_signed())
         };
         self.free
             .fetch_update(Relaxed, Relaxed, take)
             .map_or(0, |_| taken)
+    }
+
+    /// The most that a shard takes at a time, so that the others get what they will need.
+    fn part_of(&self, free_bytes: usize) -> usize {
+        free_bytes / (2 * self.shards_count())
     }
 }
 
@@ -244,8 +258,11 @@ impl Supply for ShardSupply {
     fn take(&mut self, bytes_max: usize, need: Need) -> usize {
         let budget = &*self.budget;
         let floor = (budget.reserve_bytes() + budget.claimed.load(Relaxed)).cast_signed();
-        if need == Need::Growth {
-            return budget.take(bytes_max, floor);
+        match need {
+            // Otherwise the first shards would keep what the others need for their items.
+            Need::Ahead if bytes_max > budget.part_of(self.free_bytes()) => return 0,
+            Need::Ahead | Need::Growth => return budget.take(bytes_max, floor),
+            Need::LastResort | Need::Loan | Need::Minimum => {}
         }
         let buffers = budget.passing_bytes().cast_signed();
         let made = budget.make_room(PAGE_BYTES.cast_signed() - buffers, usize::MAX, &mut ());
@@ -278,7 +295,7 @@ pub(crate) fn limit_of(cache: &Cache) -> usize {
 }
 
 /// Whether a shard has more free memory than it would keep for its next writes.
-pub(crate) fn has_unused(cache: &Cache) -> bool {
+fn has_unused(cache: &Cache) -> bool {
     cache.free_bytes() > (limit_of(cache) / 8).max(2 * PAGE_BYTES)
 }
 
@@ -288,6 +305,15 @@ mod tests {
 
     use super::*;
     use crate::{ShardIndex, Writes};
+
+    #[test]
+    fn a_shard_grows_ahead_only_if_all_shards_could() {
+        for (shards_count, expected) in [(2, 32 << 20), (16, 0)] {
+            let budget = Budget::new(160 << 20, shards_count, Eviction::Lru);
+            let mut supply = ShardSupply { budget, place: 0 };
+            assert_eq!(supply.take(32 << 20, Need::Ahead), expected);
+        }
+    }
 
     #[test]
     fn no_other_claim_gets_the_memory_of_a_move() {
