@@ -105,6 +105,29 @@ def a_majority_without_their_copies_waits_for_them(context):
         wait_until(lambda: other.call("SET", KEY, "second", "NX") == b"OK", 15, "the loss is accepted", 0.1)
 
 
+@check(timeout=150, **ONCE)
+def a_cut_off_primary_is_awaited_if_its_successor_crashes(context):
+    for layout in LAYOUTS:
+        with Cluster(context, 3, network=Network(), layout=layout, share=CONFIRMED, start=False) as cluster:
+            # So the successor gets no replica.
+            cluster.nodes[2].flags["vote_only"] = True
+            for node in cluster.nodes:
+                node.start()
+            cluster.wait_ready(owners=2 if layout == "spread" else 1)
+            primary, replica, third = by_role(cluster, KEY)
+            write(primary, [("SET", KEY, "first")])
+            cluster.network.partition([primary.index], [replica.index, third.index])
+            wait_until(lambda replica=replica: len(replica.status()["members"]) == 2, 15, "the replica takes over", 0.1)
+            replica.kill()
+            replica.start()
+            end = time.monotonic() + 8
+            while time.monotonic() < end:
+                require(third.call("GET", KEY) is not None, "the majority shows a held lock as free")
+                time.sleep(0.1)
+            cluster.network.heal()
+            wait_until(lambda third=third: third.call("GET", KEY) == b"first", 30, "the lock is back", 0.1)
+
+
 @check(timeout=100, **ONCE)
 def a_lost_replica_is_rebuilt_at_once_and_the_last_node_refuses_writes(context):
     for layout in LAYOUTS:

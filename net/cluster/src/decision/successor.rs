@@ -73,6 +73,7 @@ pub fn successor<'a>(
         *copies = next;
         lost_ranges += u32::from(is_lost);
     }
+    parts.former_holders = former_holders(base, change, &parts.table);
     parts.epoch = epoch;
     parts.branch = None;
     parts.format_level = change.format_level.unwrap_or(parts.format_level);
@@ -83,6 +84,26 @@ pub fn successor<'a>(
         topology,
         lost_ranges,
     }
+}
+
+/// See [`Topology::former_holders`]. A restarted node may lead their ranges next, so its memory is no place for them.
+fn former_holders(base: &Topology, change: &Change, table: &[Copies]) -> CopyList {
+    let unreplicated = || {
+        let both = base.ranges().zip(table);
+        both.filter_map(|((_, before), now)| now.replicas.is_empty().then_some(before))
+    };
+    let is_needed = base.format_level() >= FormatLevel::MERGES
+        && base.replicas_wanted() > 0
+        && unreplicated().next().is_some();
+    let earlier = base.former_holders();
+    let is_new = |&&node: &&NodeId| {
+        !earlier.contains(&node) && unreplicated().any(|before| before.is_held_by(node))
+    };
+    let all = change.removed.iter().filter(is_new).chain(earlier);
+    all.copied()
+        .take(COPIES_MAX)
+        .filter(|_| is_needed)
+        .collect()
 }
 
 fn next_members(base: &Topology, change: &Change) -> Vec<Member> {
@@ -326,7 +347,9 @@ mod tests {
     use super::{Change, Outcome, successor};
     use crate::decision::samples::{copies, member, topology_of};
     use crate::message::Position;
-    use crate::{Epoch, Incarnation, Member, NodeId, Range, Seq, Topology};
+    use crate::{
+        Epoch, FormatLevel, Incarnation, Member, NodeId, RANGES_COUNT, Range, Seq, Topology,
+    };
 
     fn position(node: u64, term: u64, seq: u64, is_complete: bool) -> (NodeId, Position) {
         let position = Position {
@@ -350,6 +373,30 @@ mod tests {
             ..Change::default()
         };
         successor(base, &change, positions.iter().map(|(node, p)| (*node, p)))
+    }
+
+    #[test]
+    fn a_former_holder_is_listed_until_each_range_has_a_replica() {
+        let base = topology_of(5, &[1, 2, 3, 4], copies(1, &[2], &[], 4));
+        assert_eq!(removing(&base, 1, &[]).topology.former_holders(), []);
+        let mut topology = base.with_format_level(FormatLevel::MERGES);
+        for (removed, expected) in [(4, &[][..]), (1, &[1]), (2, &[2, 1])] {
+            topology = removing(&topology, removed, &[]).topology;
+            let listed = topology.former_holders().iter().map(|node| node.0);
+            assert_eq!(Vec::from_iter(listed), expected);
+        }
+        let joining = Change {
+            joiners: vec![member(5)],
+            ..Change::default()
+        };
+        let joined = successor(&topology, &joining, std::iter::empty()).topology;
+        assert_eq!(joined.former_holders(), topology.former_holders());
+        let filled = Change {
+            table: Some(vec![copies(3, &[5], &[], 4); RANGES_COUNT.into()]),
+            ..Change::default()
+        };
+        let replicated = successor(&joined, &filled, std::iter::empty()).topology;
+        assert_eq!(replicated.former_holders(), []);
     }
 
     #[test]

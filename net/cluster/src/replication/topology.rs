@@ -14,6 +14,7 @@ use super::merge::Invalidations;
 use super::sender::FollowerSender;
 use super::source::Source;
 use super::{Address, PrimaryTerm, RemoteCore, Replication, Store};
+use crate::topology::COPIES_MAX;
 use crate::topology::{Copies, Member};
 use crate::{Epoch, NodeId, Range, RangeSet, Seq, ShardIndex, Term, Time, Topology};
 
@@ -254,14 +255,21 @@ impl Replication {
             copy.become_primary(primary_term(self.primary_terms_count), self.log.head());
             if let Some((fork, point)) = copy.history.last().zip(gap_start) {
                 copy.gaps.open(point, is_complete, fork.first_term());
-                let holders = copy.confirmations.holders.iter().copied();
+                let holders = &copy.confirmations.holders;
+                let former = topology.former_holders().iter();
+                let holders = holders
+                    .iter()
+                    .chain(former.filter(|node| !holders.contains(node)));
                 // A branch still lists those beyond the partition, and a quorum may go on with this copy without them.
                 let is_away = |node| {
                     topology.member(node).is_none()
                         || topology.branch().is_some() && node != own.core.node
                 };
-                let missed = holders.filter(|&node| !has_confirmed && is_away(node));
-                copy.gaps.set_missed(fork.first_term(), missed.collect());
+                let missed = holders
+                    .copied()
+                    .filter(|&node| !has_confirmed && is_away(node));
+                copy.gaps
+                    .set_missed(fork.first_term(), missed.take(COPIES_MAX).collect());
             }
         }
         if copy.branch.is_some() && copy.unsaved.is_none() {

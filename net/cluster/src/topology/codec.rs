@@ -4,6 +4,7 @@
 //! cluster u64 | epoch u64 | branch: count u64 (0: none), founder u64
 //! | u8: format level - 1 in the high half; bit 3: the layout is `whole`; replicas wanted below that
 //! | members count u16 | member*
+//! | former holders count u8, id u64*, if 0x8000 is added to the members count
 //! | run*, until they cover all ranges
 //!
 //! member: id u64 | incarnation u64 | cores u16 | weight u16 | zone length u8, bytes
@@ -23,13 +24,17 @@ use crate::{ClusterId, Epoch, Incarnation, NodeId, RANGES_COUNT};
 
 const HEADER_BYTES: usize = 8 + 8 + 16 + 1 + 2;
 const WHOLE: u8 = 1 << 3;
+const HAS_FORMER_HOLDERS: u16 = 0x8000;
+const FORMER_HOLDERS_BYTES_MAX: usize = 1 + 8 * COPIES_MAX;
 const MEMBER_BYTES_MAX: usize = 8 + 8 + 2 + 2 + 1 + ZONE_BYTES_MAX + 4;
 const HAS_MEMORY: u8 = 0x80;
 const RUN_BYTES_MAX: usize = 2 + 8 + 2 + 2 * (1 + 2 * COPIES_MAX);
 
 /// Most bytes of an encoded topology.
-pub const TOPOLOGY_BYTES_MAX: usize =
-    HEADER_BYTES + MEMBERS_MAX * MEMBER_BYTES_MAX + RANGES_COUNT as usize * RUN_BYTES_MAX;
+pub const TOPOLOGY_BYTES_MAX: usize = HEADER_BYTES
+    + MEMBERS_MAX * MEMBER_BYTES_MAX
+    + FORMER_HOLDERS_BYTES_MAX
+    + RANGES_COUNT as usize * RUN_BYTES_MAX;
 
 /// Why bytes are not a topology. Nothing was changed; the sender is broken or hostile.
 #[expect(missing_docs, reason = "the texts say what they mean")]
@@ -66,9 +71,15 @@ impl Topology {
             0
         };
         out.put_u8((self.format_level.number() - 1) << 4 | layout | self.replicas_wanted);
-        out.put_u16_le(u16::try_from(self.members.len()).expect("at most MEMBERS_MAX"));
+        let members_count = u16::try_from(self.members.len()).expect("at most MEMBERS_MAX");
+        let former = self.former_holders();
+        out.put_u16_le(members_count | former.first().map_or(0, |_| HAS_FORMER_HOLDERS));
         for member in &self.members {
             encode_member(member, out);
+        }
+        if !former.is_empty() {
+            out.put_u8(u8::try_from(former.len()).expect("at most COPIES_MAX"));
+            former.iter().for_each(|node| out.put_u64_le(node.0));
         }
         for run in self.table.chunk_by(|one, next| one == next) {
             self.encode_run(run, out);
@@ -107,13 +118,18 @@ impl Topology {
             Layout::Whole
         };
         let format_level = FormatLevel::new(level).ok_or(TopologyError::FormatLevel(level))?;
-        let members_count = usize::from(bytes.try_get_u16_le()?);
+        let flagged_count = bytes.try_get_u16_le()?;
+        let members_count = usize::from(flagged_count & !HAS_FORMER_HOLDERS);
         if members_count > MEMBERS_MAX {
             return Err(TopologyError::OutOfRange);
         }
         let members = (0..members_count)
             .map(|_| decode_member(bytes))
             .collect::<Result<Vec<_>, _>>()?;
+        let former_holders = match flagged_count & HAS_FORMER_HOLDERS {
+            0 => CopyList::new(),
+            _ => decode_list(bytes, |bytes| Ok(NodeId(bytes.try_get_u64_le()?)))?,
+        };
         let mut table = Vec::with_capacity(usize::from(RANGES_COUNT));
         while table.len() < usize::from(RANGES_COUNT) {
             let count = usize::from(bytes.try_get_u16_le()?);
@@ -132,6 +148,7 @@ impl Topology {
             layout,
             members,
             table,
+            former_holders,
         };
         Ok(Self::new(parts)?)
     }
@@ -183,8 +200,8 @@ pub(crate) fn decode_member(bytes: &mut &[u8]) -> Result<Member, TopologyError> 
 fn decode_copies(bytes: &mut &[u8], members: &[Member]) -> Result<Copies, TopologyError> {
     let term = Epoch(bytes.try_get_u64_le()?);
     let primary = decode_node(bytes, members)?;
-    let replicas = decode_list(bytes, members)?;
-    let learners = decode_list(bytes, members)?;
+    let replicas = decode_list(bytes, |bytes| decode_node(bytes, members))?;
+    let learners = decode_list(bytes, |bytes| decode_node(bytes, members))?;
     Ok(Copies {
         primary,
         replicas,
@@ -193,12 +210,15 @@ fn decode_copies(bytes: &mut &[u8], members: &[Member]) -> Result<Copies, Topolo
     })
 }
 
-fn decode_list(bytes: &mut &[u8], members: &[Member]) -> Result<CopyList, TopologyError> {
+fn decode_list(
+    bytes: &mut &[u8],
+    decode_one: impl Fn(&mut &[u8]) -> Result<NodeId, TopologyError>,
+) -> Result<CopyList, TopologyError> {
     let count = usize::from(bytes.try_get_u8()?);
     if count > COPIES_MAX {
         return Err(TopologyError::OutOfRange);
     }
-    (0..count).map(|_| decode_node(bytes, members)).collect()
+    (0..count).map(|_| decode_one(bytes)).collect()
 }
 
 fn decode_node(bytes: &mut &[u8], members: &[Member]) -> Result<NodeId, TopologyError> {
@@ -269,6 +289,7 @@ mod tests {
                     } else {
                         crate::Layout::Spread
                     },
+                    former_holders: (0..cluster % 3).map(NodeId).collect(),
                     cluster: ClusterId(cluster),
                     epoch: Epoch(9),
                     branch: branch.map(|count| Branch {

@@ -43,6 +43,7 @@ impl Delta {
             );
         (follows
             && (next.format_level, next.layout) == (base.format_level, base.layout)
+            && next.former_holders == base.former_holders
             && delta.ranges.len() <= RANGES_MAX)
             .then_some(delta)
     }

@@ -58,6 +58,7 @@ pub struct Topology {
     /// The members' ranks, sorted by name.
     ranks: Box<[(NodeId, usize)]>,
     table: Box<[Copies]>,
+    former_holders: CopyList,
 }
 
 /// Why members and copies don't make a topology. If it was built here, that is a bug; if it was received, the
@@ -94,6 +95,8 @@ pub struct Parts {
     pub members: Vec<Member>,
     /// By range.
     pub table: Vec<Copies>,
+    /// See [`Topology::former_holders`].
+    pub former_holders: CopyList,
 }
 
 impl Topology {
@@ -111,6 +114,7 @@ impl Topology {
             layout,
             members,
             table,
+            former_holders,
         } = parts;
         if table.len() != usize::from(RANGES_COUNT) || replicas_wanted > REPLICAS_MAX {
             return Err(Inconsistent::Shape);
@@ -144,6 +148,7 @@ impl Topology {
             members: members.into_boxed_slice(),
             ranks,
             table: table.into_boxed_slice(),
+            former_holders,
         })
     }
 
@@ -161,6 +166,7 @@ impl Topology {
             layout: Layout::Spread,
             members: vec![founder],
             table: vec![copies; usize::from(RANGES_COUNT)],
+            former_holders: CopyList::new(),
         };
         Self::new(parts).expect("one member holds everything")
     }
@@ -176,6 +182,7 @@ impl Topology {
             layout: self.layout,
             members: self.members.to_vec(),
             table: self.table.to_vec(),
+            former_holders: self.former_holders.clone(),
         }
     }
 
@@ -286,6 +293,12 @@ impl Topology {
     #[inline]
     pub fn copies(&self, range: Range) -> &Copies {
         &self.table[usize::from(range.index())]
+    }
+
+    /// The removed nodes that have left some range without a replica, the latest first. Until each range has one again, they may have
+    /// the only other copy of its confirmed writes.
+    pub fn former_holders(&self) -> &[NodeId] {
+        &self.former_holders
     }
 
     /// All ranges with their holders.
