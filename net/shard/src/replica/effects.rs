@@ -16,7 +16,7 @@ const SPILLING_LOG_DIVISOR: usize = 3;
 const SPILLED_VALUE_FACTOR: usize = 4;
 /// One effect has at most this many times the log's size, which is a quarter of the shard's memory.
 const SPILLED_LOG_FACTOR: usize = 5;
-/// A transaction sends whole strings as a precaution only up to this size, which followers can hold back.
+/// A command sends whole strings as a precaution only up to this size, which followers can hold back.
 const PRECAUTION_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,8 +45,7 @@ impl Replica {
         let logged_bytes =
             u64::from(self.is_transaction) * (self.replication.log_head().0 - self.command_at.0);
         let log_bytes = self.replication.log_bytes_max();
-        if self.is_transaction
-            && cache.has_flash()
+        if cache.has_flash()
             && self.recent_edits.note(key, changed_bytes, cache, now.time)
             && self.command_bytes < PRECAUTION_BYTES_MAX
         {

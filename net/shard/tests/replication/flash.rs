@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use fulmar_cluster::replication::limits::MISSING_KEYS_MAX;
 use fulmar_engine::Eviction;
 use fulmar_engine::flash::{Header, Log, LogConfig};
 use fulmar_shard::{Budget, Flash};
@@ -13,25 +14,32 @@ const COLD: &[u8] = b"{a}cold";
 
 /// A primary and its follower, of which one has flash.
 fn with_flash(node: usize) -> (World, Arc<Flash>) {
-    let (mut world, log) = (
-        pair(ROOMY),
-        Log::new(
-            Header::new(7, 64 << 20),
-            LogConfig {
-                file_bytes: 64 << 20,
-                ..LogConfig::default()
-            },
-        ),
-    );
+    let mut world = pair(ROOMY);
+    let flash = add_flash(&mut world, node);
+    (world, flash)
+}
+
+fn add_flash(world: &mut World, node: usize) -> Arc<Flash> {
+    let config = LogConfig {
+        file_bytes: 64 << 20,
+        ..LogConfig::default()
+    };
+    let log = Log::new(Header::new(7, 64 << 20), config);
     let flash = Flash::new(log, &Budget::new(ROOMY.memory_bytes, 1, Eviction::Lru));
     world.nodes[node].shard_mut(range_a()).use_flash(&flash);
-    (world, flash)
+    flash
 }
 
 /// Afterwards only the disk has the string.
 fn demote(world: &mut World, node: usize, flash: &Flash) {
+    demote_all(world, node, &[COLD], flash);
+}
+
+fn demote_all(world: &mut World, node: usize, keys: &[impl AsRef<[u8]>], flash: &Flash) {
     let shard = world.nodes[node].shard_mut(range_a());
-    assert!(shard.demote_now(&shard.cache().key(COLD)));
+    for key in keys {
+        assert!(shard.demote_now(&shard.cache().key(key.as_ref())));
+    }
     shard.flush_flash();
     flash.log.unwritten.take();
     shard.trim_flash();
@@ -88,4 +96,21 @@ fn a_follower_gets_each_change_of_a_long_string_on_its_flash_at_once() {
         world.settle();
         world.assert_copies_equal(0);
     }
+}
+
+#[test]
+fn a_follower_keeps_all_strings_on_its_flash_whose_ttls_change_at_once() {
+    let (mut world, flash) = with_flash(1);
+    add_flash(&mut world, 0);
+    let keys = Vec::from_iter((0..MISSING_KEYS_MAX + 9).map(|number| format!("{{a}}{number}")));
+    for key in &keys {
+        world.run(0, &[b"SET", key.as_bytes(), &[b'c'; 5_000]]);
+    }
+    world.settle();
+    demote_all(&mut world, 1, &keys, &flash);
+    for key in &keys {
+        world.run(0, &[b"EXPIRE", key.as_bytes(), b"999"]);
+    }
+    world.settle();
+    world.assert_copies_equal(0);
 }
