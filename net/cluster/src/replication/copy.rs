@@ -66,7 +66,7 @@ pub(super) struct RangeCopy {
     /// If that topology is a branch, the epoch that it grew from, which is the term of its new primaries.
     pub(super) branch: Option<Epoch>,
     pub(super) history: History,
-    /// As a primary: its replicas had this write before a branch made it forget their positions.
+    /// As a primary: replicas whose positions it does not know are taken to have this write.
     pub(super) saved_until: Seq,
     /// The range's primary, unless the newest topology is a branch, and its replicas.
     pub(super) decided_primary: Option<Address>,

@@ -1091,3 +1091,30 @@ fn a_flush_of_one_node_leaves_what_others_own() {
     assert_eq!(world.value(1, b"{a}k"), None);
     assert_eq!(world.value(0, b"{b}k"), Some(b"1".to_vec()));
 }
+
+#[test]
+fn a_deposed_primary_sends_the_inherited_deletions_that_its_successor_may_lack() {
+    for has_caught_up in [false, true] {
+        let mut sizes = ROOMY;
+        sizes.limits.changed_keys_bytes_max = 1 << 20;
+        let mut world = World::new(&[1, 1, 1], sizes);
+        world.decide_copies(&[1, 2, 3]);
+        world.settle();
+        world.run(0, &[b"SET", b"{a}cached", b"old"]);
+        world.settle();
+        world.run(0, &[b"DEL", b"{a}cached"]);
+        assert!(pass_one(&mut world));
+        assert_eq!(world.value(1, b"{a}cached"), None);
+        world.decide_copies(&[2, 3]);
+        world.learn(1);
+        if has_caught_up {
+            world.settle();
+        }
+        world.decide_copies(&[3]);
+        let (newest, now) = (world.newest.clone(), world.now);
+        let shard = world.nodes[1].shard_mut(range_a());
+        shard.install(&newest, now);
+        let count = shard.replication().expect("in a cluster").merges_count();
+        assert_eq!(count > 0, !has_caught_up);
+    }
+}

@@ -104,7 +104,8 @@ impl RangeCopy {
         self.assignment = Assignment::Primary {
             start_offset: log_head,
         };
-        (self.state, self.saved_until) = (State::Idle, start);
+        // Another replica may lack some of the writes that it inherits.
+        (self.state, self.saved_until) = (State::Idle, self.floor.min(start));
         self.completeness = Completeness::Complete;
         (self.freshness, self.is_restored) = (Freshness::Current, false);
         (self.seq, self.head, self.rewound_to) = (start, start, None);

@@ -102,7 +102,11 @@ impl Replication {
                         unsaved.keys.forget(Forgotten::Writes);
                     }
                     opened.insert(range);
-                    cursor = cursor.min(offset.max(copy.start_offset()));
+                    let is_inherited = copy.history.last().is_some_and(|fork| seq < fork.start);
+                    cursor = cursor.min(match is_inherited {
+                        true => copy.log_start,
+                        false => offset.max(copy.start_offset()),
+                    });
                 }
             }
         }
@@ -216,7 +220,7 @@ impl Replication {
                 && let Some(copy) = self
                     .copies
                     .get_mut(entry.range)
-                    .filter(|copy| cursor >= copy.start_offset())
+                    .filter(|copy| cursor >= copy.log_start)
                 && let Some(unsaved) = copy.unsaved.as_mut().filter(|one| entry.seq > one.after)
             {
                 let change = match entry.kind {
