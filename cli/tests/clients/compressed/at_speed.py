@@ -1,11 +1,12 @@
 """What fits compressed stays, however fast it is written."""
 
+import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 from checks import check
-from compressed.values import FILLING, MEMORY, ONCE, info, require_all, value
+from compressed.values import FILLING, MEMORY, ONCE, info, require_all, value, wait_for_compression
 from harness import require, wait_until
 from keeping.data import send_all
 from resp import Connection, encode
@@ -14,12 +15,15 @@ from resp import Connection, encode
 MANY = range(64_000)
 
 
-def pipe(link, kind, numbers, prefix="page"):
+def pipe_commands(link, commands):
     """As `redis-cli --pipe` does. No write may be refused."""
-    data = b"".join(encode("SET", f"{prefix}:{number}", value(kind, number)) for number in numbers)
-    threading.Thread(target=link.send, args=(data,), daemon=True).start()
-    refused = sum(link.frame() != b"+OK\r\n" for _ in numbers)
-    require(not refused, f"{refused} of {len(numbers)} writes of the kind {kind} were refused")
+    threading.Thread(target=link.send, args=(b"".join(encode(*one) for one in commands),), daemon=True).start()
+    refused = sum(link.frame().startswith(b"-") for _ in commands)
+    require(not refused, f"{refused} of {len(commands)} writes like {commands[0][:2]} were refused")
+
+
+def pipe(link, kind, numbers, prefix="page"):
+    pipe_commands(link, [("SET", f"{prefix}:{number}", value(kind, number)) for number in numbers])
 
 
 @check(timeout=120, **ONCE)
@@ -93,6 +97,29 @@ def when_a_limit_is_lowered(context):
             link.ok(*command)
             wait_until(lambda: info(link, "used_memory") <= 24 << 20, 30, "the limit holds")
             require_all(link, "one", FILLING)
+
+
+@check(timeout=120, **ONCE)
+def when_all_are_edited_or_renamed(context):
+    with context.serve(**MEMORY) as server, Connection(server.port, 60) as link:
+        pipe(link, "one", MANY)
+        for command in ("APPEND", "page:{}", "x"), ("RENAME", "page:{}", "new:{}"), ("MOVE", "new:{}", "1"):
+            wait_for_compression(link)
+            pipe_commands(link, [[word.format(number) for word in command] for number in MANY])
+            require(not info(link, "evicted_keys"), f"{command[0]} has evicted {info(link, 'evicted_keys')} keys")
+
+
+@check(timeout=120, **ONCE)
+def after_a_restart_with_less_memory(context):
+    for eviction in ("lru", "noeviction"):
+        with tempfile.TemporaryDirectory() as folder:
+            with context.serve(max_memory="256MiB", snapshot_dir=folder) as server, Connection(server.port, 60) as link:
+                pipe(link, "one", MANY)
+                link.ok("SAVE")
+            with context.serve(**MEMORY, snapshot_dir=folder, eviction=eviction) as server, Connection(server.port, 60) as link:
+                wait_until(lambda: not info(link, "loading"), 30, "it has loaded")
+                require(link.ok("DBSIZE") == len(MANY), f"{eviction}: {link.ok('DBSIZE')} keys are left")
+                require_all(link, "one", MANY[::9])
 
 
 @check(timeout=120, **ONCE)

@@ -98,19 +98,13 @@ impl CompressionPacer {
 }
 
 impl Dispatcher<'_> {
-    pub(super) fn may_compress(&self) -> bool {
-        !self.process.snapshots.is_loading() && !self.process.is_stopping()
-    }
-
     /// Works on the core's own shard, if it is time for that.
     #[cold]
     pub(crate) fn compress(&mut self) {
         let (process, now) = (self.process, self.now());
         let mut tokens = self.tokens();
         self.compression.is_due = false;
-        if process.snapshots.is_loading() {
-            return self.wait(Wake::Compression, ConnectionId::NOBODY);
-        } else if process.is_stopping() {
+        if process.is_stopping() {
             return;
         } else if !self.take_for_chore(self.own, &mut tokens) {
             (self.compression.waiting_since, self.compression.is_due) = (None, true);
@@ -122,6 +116,11 @@ impl Dispatcher<'_> {
             shard.cache().stats(),
             process.host.clock_us(),
         );
+        // Loading gives up time only for what would not fit otherwise.
+        let demand = match process.snapshots.is_loading() && demand < Demand::Urgent {
+            true => Demand::Watch,
+            false => demand,
+        };
         self.handle
             .holds_back_syncs
             .store(shard.holds_back_syncs(now), Relaxed);

@@ -60,7 +60,7 @@ impl Dispatcher<'_> {
         self.close_cut(&mut tokens, false);
         let (shard, cuts) = (tokens.shard(self.own), &self.process.outgoing_cuts);
         self.has_unsent_writes = self.apply_cuts(shard);
-        self.compression.is_due |= shard.has_new_strings() && self.may_compress();
+        self.compression.is_due |= shard.has_new_strings() && !self.process.is_stopping();
         self.settle_confirmations(shard);
         let has_reports = self.worker.turn((self.own, &mut tokens), self.process, now);
         let shard = tokens.shard(self.own);

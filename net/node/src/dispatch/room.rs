@@ -36,6 +36,12 @@ const IN_PLACE: [CommandId; 7] = [
     CommandId::INCRBY,
     CommandId::DECRBY,
 ];
+/// These add no data, but decompress the string that they move.
+const MOVING: [CommandId; 3] = [
+    CommandId::named("rename"),
+    CommandId::named("renamenx"),
+    CommandId::named("move"),
+];
 
 /// The writes that wait on one core. They are known by the hashes of their first keys, which is the same for clients, batches and links.
 #[derive(Default)]
@@ -81,7 +87,8 @@ pub(super) fn wait_ms_max(lag: Lag) -> u64 {
 }
 
 pub(super) fn stores((spec, _): &Command<'_>) -> bool {
-    spec.flags.contains(Flags::DENY_OOM) || spec.scope == Scope::Script && spec.is_write()
+    spec.flags.contains(Flags::DENY_OOM)
+        || spec.is_write() && (spec.scope == Scope::Script || MOVING.contains(&spec.id))
 }
 
 pub(super) fn bytes_of((_, args): &Command<'_>) -> usize {

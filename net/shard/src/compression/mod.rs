@@ -65,6 +65,8 @@ pub(crate) struct Compression {
     hot_keys: Vec<HotKey>,
     /// The engine's count at the last burst.
     written_bytes: u64,
+    /// The same count as far as writes have paid for it.
+    paid_bytes: u64,
     watched_until: Time,
     /// A write has reviewed it, and its core has yet to look.
     has_news: bool,
@@ -117,6 +119,7 @@ impl Shard {
             lesson: None,
             hot_keys: Vec::new(),
             written_bytes: 0,
+            paid_bytes: 0,
             watched_until: Time(0),
             has_news: false,
             expected: None,

@@ -112,7 +112,14 @@ impl Shard {
     }
 
     fn compress_for_write(&mut self, key: Option<&Key<'_>>, bytes: usize, now: Now) -> Option<Lag> {
-        let own = self.compression.as_ref()?;
+        let own = self.compression.as_mut()?;
+        // An edit or a RENAME of a compressed string stores far more than its arguments. The next write pays for that.
+        let written_bytes = self.cache.compressible_bytes_ever();
+        let paid_bytes = std::mem::replace(&mut own.paid_bytes, written_bytes + bytes as u64);
+        let unpaid_bytes = written_bytes
+            .saturating_sub(paid_bytes)
+            .min(PAID_BYTES_MAX as u64);
+        let owed_bytes = bytes + usize::try_from(unpaid_bytes).expect("it is bounded");
         if own.has_burst(&self.cache) || own.outlook.awaited.is_some() {
             self.review_for_write(now.time);
         }
@@ -146,7 +153,8 @@ impl Shard {
             return Some(Lag::Blocking);
         }
         let left_bytes = if is_refusing { 0 } else { LEFT_BYTES_MAX };
-        let has_backlog = self.pay_for(bytes, left_bytes) || is_refusing && self.has_fast_pass();
+        let has_backlog =
+            self.pay_for(owed_bytes, left_bytes) || is_refusing && self.has_fast_pass();
         Some(match () {
             () if (awaits_lesson || has_backlog)
                 && (is_refusing || bytes > PAGE_BYTES)

@@ -323,6 +323,7 @@ impl Shard {
             }
         }
         self.cache.exceed_maximums(exceeded);
+        self.note_stored();
     }
 
     /// Of a record's item. An effect does not tell.
