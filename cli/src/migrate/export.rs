@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use clap::{Args, ValueEnum};
 use fulmar::login::Login;
 use fulmar_commands::rdb::{Dialect, Entry, Writer, Written};
-use redis::FromRedisValue;
 
 use super::files::is_standard;
 use super::loader::Loader;
@@ -247,12 +246,11 @@ fn read_keys(
     };
     let mut large = BTreeSet::new();
     scan::list(server, progress, |server, keys| {
-        (keys.iter()).try_for_each(|key| server.push(&[b"MEMORY", b"USAGE", key]))?;
-        let mut small = Vec::new();
-        for (key, reply) in keys.into_iter().zip(server.finish()?) {
-            match usize::from_redis_value(reply) {
-                Ok(scan::LARGE_BYTES..) => _ = large.insert((server.database(), key)),
-                _ => small.push(key),
+        let (are_large, mut small) = (scan::are_large(server, &keys)?, Vec::new());
+        for (key, is_large) in keys.into_iter().zip(are_large) {
+            match is_large {
+                true => _ = large.insert((server.database(), key)),
+                false => small.push(key),
             }
         }
         read(server, &small).map(drop)

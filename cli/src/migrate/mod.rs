@@ -34,6 +34,7 @@ mod loader;
 mod losses;
 mod memcached;
 mod mirror;
+mod owners;
 mod pipeline;
 mod progress;
 mod remote;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use redis::{FromRedisValue, Value};
 
+use super::owners::Owners;
 use super::{Done, Failure};
 use crate::node::{Node, REPLY_MAX, info_field};
 
@@ -20,6 +21,8 @@ pub(super) struct Pipeline {
     pub(super) node: Node,
     /// Only [`Self::to_all_keys`] finds that out.
     pub(super) is_fulmar: bool,
+    /// The same: `Some` at a node of a cluster of Fulmar.
+    owners: Option<Owners>,
     database: u64,
     batch: Vec<u8>,
     batch_count: usize,
@@ -81,6 +84,7 @@ impl Pipeline {
         Ok(Self {
             node,
             is_fulmar: false,
+            owners: None,
             database: 0,
             batch: Vec::new(),
             batch_count: 0,
@@ -96,7 +100,9 @@ impl Pipeline {
         // A user of Fulmar need not have the right to ask.
         let info = server.info("server")?;
         server.is_fulmar = info.is_empty() || info_field(&info, "fulmar_version").is_some();
-        server.call(&[b"CLUSTER", b"PLAIN"], |_| false)?;
+        let reply = server.call(&[b"CLUSTER", b"PLAIN"], |_| false)?;
+        let is_single = error_in(&reply).is_some_and(|error| error.contains("support disabled"));
+        server.owners = (server.is_fulmar && !is_single).then(Owners::default);
         let reply = server.call(&[b"EXISTS", b"{a}", b"{b}"], |_| false)?;
         match error_in(&reply).is_some_and(|error| error.starts_with("CROSSSLOT")) {
             true => Err(Failure::Other(format!(
@@ -159,6 +165,19 @@ impl Pipeline {
     /// Keeps an idle connection open, and notices if it is lost. No reply may be outstanding.
     pub(super) fn keep_alive(&mut self) -> Done {
         self.call(&[b"PING"], |_| false).map(drop)
+    }
+
+    /// Whether other nodes may have the keys that it serves.
+    pub(super) fn may_forward(&self) -> bool {
+        self.owners.is_some()
+    }
+
+    /// DUMP at the key's primary if that can be done, and else here. No reply may be outstanding.
+    pub(super) fn dump_at_owner(&mut self, key: &[u8]) -> Done<Value> {
+        let at_owner = (self.owners.as_mut())
+            .and_then(|owners| owners.dump(&mut self.node, self.database, key));
+        self.node.set_wait(REPLY_MAX)?;
+        at_owner.map_or_else(|| self.call(&[b"DUMP", key], is_passing_or_unknown), Ok)
     }
 
     pub(super) fn database(&self) -> u64 {

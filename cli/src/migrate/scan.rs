@@ -190,19 +190,11 @@ pub(super) fn leave_out_databases(first: u64, reason: &str, progress: &Progress)
     progress.leave_out(format!("database {first} and higher").as_bytes(), reason);
 }
 
-/// A full node of Fulmar can't pass a long reply on, but the key's own node sends it in steps.
-fn dump_at_owner(server: &mut Pipeline, key: &[u8]) -> Option<Value> {
-    server.node.members().ok()?.iter().find_map(|address| {
-        let mut member = Pipeline::to_source(server.node.another(address).ok()?).ok()?;
-        member
-            .select(server.database())
-            .ok()
-            .filter(|&has_it| has_it)?;
-        member
-            .call(&[b"DUMP", key], is_passing_or_unknown)
-            .ok()
-            .filter(|reply| error_in(reply).is_none())
-    })
+/// For each of the keys, whether it takes [`LARGE_BYTES`] or more.
+pub(super) fn are_large(server: &mut Pipeline, keys: &[Vec<u8>]) -> Done<Vec<bool>> {
+    (keys.iter()).try_for_each(|key| server.push(&[b"MEMORY", b"USAGE", key]))?;
+    let is_large = |reply| matches!(usize::from_redis_value(reply), Ok(LARGE_BYTES..));
+    Ok(server.finish()?.into_iter().map(is_large).collect())
 }
 
 /// The keys' idle times in seconds, as far as the server tells them. A Fulmar without room for its age table takes very long for that.
@@ -238,33 +230,37 @@ pub(super) fn dump(
     keys: &[Vec<u8>],
     progress: &Progress,
 ) -> Done<Vec<(Entry, Vec<u8>)>> {
-    const NAMES: [&[u8]; 2] = [b"PTTL", b"DUMP"];
     // Before DUMP, which may count as a use.
     let idle_times = idle_times(server, keys, progress)?;
+    let are_apart = match server.may_forward() {
+        true => are_large(server, keys)?,
+        false => vec![false; keys.len()],
+    };
     let asked_ms = unix_ms();
-    for key in keys {
-        NAMES
-            .iter()
-            .try_for_each(|name| server.push(&[name, key]))?;
+    for (key, _) in keys
+        .iter()
+        .zip(&are_apart)
+        .filter(|(_, is_apart)| !**is_apart)
+    {
+        server.push(&[b"PTTL", key])?;
+        server.push(&[b"DUMP", key])?;
     }
     let (mut replies, mut values) = (server.finish()?.into_iter(), Vec::new());
-    for (key, idle_seconds) in keys.iter().zip(idle_times) {
-        let mut both = [(); 2].map(|()| replies.next().expect("two were sent"));
-        let mut asked_ms = asked_ms;
-        if both
-            .iter()
-            .filter_map(error_in)
-            .any(|error| is_passing_or_unknown(&error))
-        {
-            both[1] = server.call(&[NAMES[1], key], is_passing_or_unknown)?;
-            both[0] = server.call(&[NAMES[0], key], is_passing_or_unknown)?;
-            asked_ms = unix_ms();
-        }
-        if error_in(&both[1]).is_some_and(|error| error.starts_with("OOM "))
-            && let Some(payload) = dump_at_owner(server, key)
-        {
-            both[1] = payload;
-        }
+    for ((key, idle_seconds), is_apart) in keys.iter().zip(idle_times).zip(are_apart) {
+        let is_retried = |error: String| {
+            is_passing_or_unknown(&error) || server.may_forward() && error.starts_with("OOM ")
+        };
+        let batched = (!is_apart)
+            .then(|| [(); 2].map(|()| replies.next().expect("two were sent")))
+            .filter(|both| !both.iter().filter_map(error_in).any(is_retried));
+        let (both, asked_ms) = match batched {
+            Some(both) => (both, asked_ms),
+            None => {
+                let payload = server.dump_at_owner(key)?;
+                let ttl = server.call(&[b"PTTL", key], is_passing_or_unknown)?;
+                ([ttl, payload], unix_ms())
+            }
+        };
         match both {
             [Value::Int(ttl @ -1..), Value::BulkString(payload)] => {
                 let entry = Entry {

@@ -68,7 +68,7 @@ impl Sources {
 }
 
 /// Reads an element of the reply to CLUSTER SLOTS, from the server at `asked`.
-fn owner_of(range: &[Value], asked: &str) -> Option<(i64, i64, String)> {
+pub(super) fn owner_of(range: &[Value], asked: &str) -> Option<(i64, i64, String)> {
     let [Value::Int(first), Value::Int(last), primary, ..] = range else {
         return None;
     };

@@ -198,3 +198,20 @@ def the_target_is_repaired_and_expiry_is_no_write(context):
         send_all(link, [("FUNCTION", "DELETE", "kept"), *(one for at in range(100, 30_000, 50) for one in (("HSET", "h", at, 1), ("HPEXPIRE", "h", at, "FIELDS", 1, at)))])
         require("safe to switch" in (report := switch(follower)), report)
         equal((other.ok("DBSIZE"), other.ok("FUNCTION", "LIST")), (link.ok("DBSIZE"), []), "the target's keys and libraries")
+
+
+@check(timeout=100, **ONCE)
+def a_long_value_is_exported_from_its_primary(context):
+    """A node that forwarded it would need room for all of it."""
+    for layout, database in ("spread", 0), ("whole", 3):
+        with Cluster(context, 2, replicas=0, layout=layout, max_memory="64MiB") as cluster, peer(context.referee, tempfile.mkdtemp()) as target:
+            owner = cluster.owner_of("long")
+            other, = set(cluster.nodes) - {owner}
+            with owner.connect(60) as link:
+                send_all(link, [("SELECT", database), ("SET", "long", value := os.urandom(12_000_000), "EX", 999)])
+            other.call("CONFIG", "RESETSTAT")
+            for way in [f"{tempfile.mkdtemp()}/dump.rdb"], ["--to", f"redis://127.0.0.1:{target.port}"]:
+                require("exported 1 key" in (report := tool(context, other.port, "export", *way)), report)
+                require(int(other.info("stats")["total_net_output_bytes"]) < len(value), f"in {layout}, {way} had it forwarded")
+            target.link.ok("SELECT", database)
+            require(target.link.ok("GET", "long") == value and target.link.ok("TTL", "long") > 900, "the copy differs")

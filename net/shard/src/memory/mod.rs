@@ -39,8 +39,8 @@ pub(crate) use self::held_changes::HeldChanges;
 pub use self::policy::{
     Denial, Input, OVERDRAFT_BYTES_MAX, Purpose, UNASKED_BYTES_MAX, Writes, share_reserve_bytes,
 };
-pub use self::room::{Engines, Held, Shortage};
 pub(crate) use self::room::limit_of;
+pub use self::room::{Engines, Held, Shortage};
 use self::shares::Division;
 pub use self::transit::Transit;
 use self::transit::Turn;

@@ -1,0 +1,68 @@
+//! Reads a long value at its primary in a cluster of Fulmar.
+//!
+//! A primary sends it in steps. Any other node would hold the whole reply, and evict keys for it or refuse.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use fulmar_cluster::Slot;
+use redis::Value;
+
+use super::PATIENCE;
+use super::pipeline::{Pipeline, error_in, is_passing_or_unknown};
+use super::sources::owner_of;
+use crate::node::Node;
+
+/// The map is read again after this long. A former primary only forwards the read.
+const MAP_AGE_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Owners {
+    /// Ranges of slots with the addresses of their primaries.
+    map: Vec<(i64, i64, String)>,
+    read_at: Option<Instant>,
+    /// These are not tried again, since each attempt may take seconds.
+    unreachable: HashSet<String>,
+}
+
+impl Owners {
+    /// The reply to DUMP; `None` if the primary is unknown to `first`, is unreachable from here, or refuses.
+    pub(super) fn dump(&mut self, first: &mut Node, database: u64, key: &[u8]) -> Option<Value> {
+        if self.read_at.is_none_or(|at| at.elapsed() > MAP_AGE_MAX) {
+            self.map = self.read_map(first).unwrap_or_default();
+            self.read_at = Some(Instant::now());
+        }
+        let slot = i64::from(Slot::of(key).number());
+        let (.., address) = (self.map.iter())
+            .find(|one| (one.0..=one.1).contains(&slot))?
+            .clone();
+        let mut owner = Pipeline::to_source(self.connect(first, &address)?).ok()?;
+        owner.select(database).ok().filter(|&has_it| has_it)?;
+        let reply = owner.call(&[b"DUMP", key], is_passing_or_unknown).ok()?;
+        error_in(&reply).is_none().then_some(reply)
+    }
+
+    /// The port of `first` may have no map, but those that it names for the members do.
+    fn read_map(&mut self, first: &mut Node) -> Option<Vec<(i64, i64, String)>> {
+        first.members().ok()?.iter().find_map(|address| {
+            let ranges: Vec<Vec<Value>> = self
+                .connect(first, address)?
+                .query(&["CLUSTER", "SLOTS"], PATIENCE)
+                .ok()?;
+            ranges
+                .iter()
+                .map(|range| owner_of(range, address))
+                .collect()
+        })
+    }
+
+    fn connect(&mut self, first: &Node, address: &str) -> Option<Node> {
+        if self.unreachable.contains(address) {
+            return None;
+        }
+        let node = first.another(address).ok();
+        self.unreachable
+            .extend(node.is_none().then(|| address.to_owned()));
+        node
+    }
+}
