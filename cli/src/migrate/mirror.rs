@@ -16,7 +16,7 @@ use super::pipeline::{Pipeline, is_passing_or_unknown};
 use super::progress::{Lag, Progress};
 use super::scan::{self, KEYS_PER_STEP, LARGE_BYTES};
 use super::tracking::{POLL_GAP, Tracking};
-use super::{Done, Failure, PATIENCE};
+use super::{Done, Failure, PATIENCE, unix_ms};
 use crate::node::NodeError;
 
 /// Large keys are copied again only at this interval.
@@ -30,6 +30,8 @@ const FAILOVER_MAX: Duration = Duration::from_secs(60);
 const FAILOVER_GAP: Duration = Duration::from_millis(500);
 /// The writes count as stopped if none comes for this long.
 const QUIET_MIN: Duration = Duration::from_millis(500);
+/// A copy's deadline may differ by so much, from delays and clocks.
+const DEADLINE_SLACK_MS: u64 = 1_000;
 
 pub(super) struct Mirror<'p> {
     /// The source's first address.
@@ -42,8 +44,9 @@ pub(super) struct Mirror<'p> {
     loader: Loader<'p>,
     progress: &'p Progress,
     hasher: RandomState,
-    /// The hashes of the databases and keys that came from this source. No others are deleted in the target.
-    copied: HashSet<u64>,
+    /// The hashes of the databases and keys that came from this source, with those of their payloads. No others are
+    /// deleted in the target.
+    copied: HashMap<u64, u64>,
     /// The hashes of those with long payloads.
     large: HashSet<u64>,
     large_copied_at: Instant,
@@ -81,7 +84,7 @@ impl<'p> Mirror<'p> {
             loader,
             progress,
             hasher: RandomState::new(),
-            copied: HashSet::new(),
+            copied: HashMap::new(),
             databases: BTreeSet::new(),
             large: HashSet::new(),
             timed: HashSet::new(),
@@ -184,43 +187,84 @@ impl<'p> Mirror<'p> {
         self.tracking.poll()?;
         self.databases.extend(self.tracking.databases()?);
         let mut is_written = self.tracking.changed.is_all;
-        for database in self.databases.clone() {
-            is_written = is_written || self.is_written(database)?;
+        for key in self.tracking.changed.keys.clone() {
+            is_written = is_written || self.is_written(&key)?;
         }
         self.progress.is_still_written.fetch_or(is_written, Relaxed);
         Ok(())
     }
 
-    /// Whether the changed keys have more than expired. Expired keys and fields leave both sides.
-    fn is_written(&mut self, database: u64) -> Done<bool> {
-        if !self.source.select(database)? || !self.loader.target.select(database)? {
-            return Ok(false);
-        }
-        for key in &self.tracking.changed.keys {
-            let (source, target) = (&mut self.source, &mut self.loader.target);
-            let is_same = if self
-                .timed
-                .contains(&self.hasher.hash_one((database, &key[..])))
-            {
-                let read = |server: &mut Pipeline| -> Done<HashMap<Vec<u8>, Vec<u8>>> {
-                    let reply = server.call(&[b"HGETALL", key], is_passing_or_unknown)?;
-                    Ok(FromRedisValue::from_redis_value(reply).unwrap_or_default())
-                };
-                let states = [read(target)?, read(source)?, read(target)?];
-                states.is_sorted_by(|old, new| {
-                    new.iter()
-                        .all(|(field, value)| old.get(field) == Some(value))
-                })
+    /// Whether the keys with a reported name have more than expired. Expired keys and fields leave both sides.
+    ///
+    /// The report names no database. An expiry in one explains it, if the namesakes in the others are unchanged.
+    fn is_written(&mut self, key: &[u8]) -> Done<bool> {
+        let (mut may_have_expired, mut present) = (false, Vec::new());
+        for database in self.databases.clone() {
+            if !self.select(database)? {
+                continue;
+            }
+            let hash = self.hash(database, key);
+            if self.timed.contains(&hash) {
+                if !self.has_only_lost_fields(key)? {
+                    return Ok(true);
+                }
+                may_have_expired = true;
+            } else if self.exists(key)? {
+                present.push(database);
             } else {
-                let exists =
-                    |server: &mut Pipeline| server.call(&[b"EXISTS", key], is_passing_or_unknown);
-                ![exists(source)?, exists(target)?].contains(&Value::Int(1))
-            };
-            if !is_same {
+                may_have_expired |= self.copied.contains_key(&hash);
+            }
+        }
+        for database in present {
+            if !(may_have_expired && self.select(database)? && self.is_as_copied(key)?) {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// On both sides; false if one lacks the database.
+    fn select(&mut self, database: u64) -> Done<bool> {
+        Ok(self.source.select(database)? && self.loader.target.select(database)?)
+    }
+
+    /// On either side.
+    fn exists(&mut self, key: &[u8]) -> Done<bool> {
+        let ask = |server: &mut Pipeline| server.call(&[b"EXISTS", key], is_passing_or_unknown);
+        Ok([ask(&mut self.source)?, ask(&mut self.loader.target)?].contains(&Value::Int(1)))
+    }
+
+    fn has_only_lost_fields(&mut self, key: &[u8]) -> Done<bool> {
+        let (source, target) = (&mut self.source, &mut self.loader.target);
+        let read = |server: &mut Pipeline| -> Done<HashMap<Vec<u8>, Vec<u8>>> {
+            let reply = server.call(&[b"HGETALL", key], is_passing_or_unknown)?;
+            Ok(FromRedisValue::from_redis_value(reply).unwrap_or_default())
+        };
+        let states = [read(target)?, read(source)?, read(target)?];
+        Ok(states.is_sorted_by(|old, new| {
+            new.iter()
+                .all(|(field, value)| old.get(field) == Some(value))
+        }))
+    }
+
+    /// Whether the source still has the value that was copied, and the target's deadline.
+    fn is_as_copied(&mut self, key: &[u8]) -> Done<bool> {
+        let ttl = (self.loader.target).call(&[b"PTTL", key], is_passing_or_unknown)?;
+        let now_ms = unix_ms();
+        let Some((entry, payload)) =
+            scan::dump(&mut self.source, &[key.to_vec()], self.progress)?.pop()
+        else {
+            // It may have expired just now.
+            return Ok(!self.exists(key)?);
+        };
+        let has_same_deadline = match (entry.deadline, ttl) {
+            (Some(deadline), Value::Int(ttl @ 0..)) => {
+                deadline.abs_diff(now_ms.saturating_add(ttl)) < DEADLINE_SLACK_MS
+            }
+            (deadline, ttl) => deadline.is_none() && ttl == Value::Int(-1),
+        };
+        let copied = self.copied.get(&self.hash(entry.database, key));
+        Ok(has_same_deadline && copied == Some(&self.hasher.hash_one(&payload)))
     }
 
     /// Copies what has changed until now.
@@ -264,7 +308,7 @@ impl<'p> Mirror<'p> {
         copied
     }
 
-    fn copy_all_after(&mut self, before: &mut HashSet<u64>) -> Done {
+    fn copy_all_after(&mut self, before: &mut HashMap<u64, u64>) -> Done {
         if !before.is_empty() {
             errln!(
                 "\nfulmar: any key of {} may have changed, so all are copied again",
@@ -276,7 +320,8 @@ impl<'p> Mirror<'p> {
                 |target, mut keys| {
                     keys.retain(|key| {
                         let hash = self.hash(target.database(), key);
-                        before.remove(&hash) && self.copied.insert(hash)
+                        (before.remove(&hash))
+                            .is_some_and(|payload| self.copied.insert(hash, payload).is_none())
                     });
                     self.copy(target.database(), &keys)
                 },
@@ -286,7 +331,7 @@ impl<'p> Mirror<'p> {
             &mut self.source.another()?,
             self.progress,
             |source, mut keys| {
-                keys.retain(|key| !self.copied.contains(&self.hash(source.database(), key)));
+                keys.retain(|key| !self.copied.contains_key(&self.hash(source.database(), key)));
                 self.copy(source.database(), &keys)
             },
         )
@@ -336,18 +381,19 @@ impl<'p> Mirror<'p> {
         let values = scan::dump(&mut self.source, keys, self.progress)?;
         // Not only those that are gone: an old value must not stay if the target refuses the new one.
         let mut old = keys.to_vec();
-        old.retain(|key| self.copied.contains(&self.hash(database, key)));
+        old.retain(|key| self.copied.contains_key(&self.hash(database, key)));
         self.loader.delete(database, &old)?;
         for key in old {
             let hash = self.hash(database, &key);
             self.streams.remove(&hash);
-            for hashes in [&mut self.copied, &mut self.large, &mut self.timed] {
+            self.copied.remove(&hash);
+            for hashes in [&mut self.large, &mut self.timed] {
                 hashes.remove(&hash);
             }
         }
         for (entry, payload) in &values {
             let hash = self.hash(database, &entry.key);
-            self.copied.insert(hash);
+            self.copied.insert(hash, self.hasher.hash_one(payload));
             self.timed
                 .extend(rdb::is_timed_hash(payload).then_some(hash));
             self.large

@@ -215,3 +215,22 @@ def a_long_value_is_exported_from_its_primary(context):
                 require(int(other.info("stats")["total_net_output_bytes"]) < len(value), f"in {layout}, {way} had it forwarded")
             target.link.ok("SELECT", database)
             require(target.link.ok("GET", "long") == value and target.link.ok("TTL", "long") > 900, "the copy differs")
+
+
+@check(timeout=60, **ONCE)
+def an_expiry_is_no_write_to_its_namesake(context):
+    """Keys of database 1 expire. In the other rounds, a client writes to each namesake in database 0 just as it does."""
+    count, gap_ms = 1_000, 20
+    for write in None, ("SET", "new"), ("EXPIRE", 999), ("DEL",):
+        with (context.serve() as server, Connection(server.port) as link, Connection(server.port) as listener,
+              peer(context.referee, tempfile.mkdtemp()) as target):
+            send_all(link, [("CONFIG", "SET", "notify-keyspace-events", "Ex"), *(("SET", key, "old") for key in range(count)), ("SELECT", 1),
+                            *(("SET", key, "old", "PX", 500 + gap_ms * key) for key in range(count)), ("SELECT", 0)])
+            follower = exporting(context, server.port, target.port)
+            wait_until(lambda follower=follower: is_following(follower), 15, "it follows")
+            listener.ok("SUBSCRIBE", "__keyevent@1__:expired")
+            listener.reply()
+            follower.signal(signal.SIGINT)
+            while write and follower.is_alive():
+                link.ok(write[0], listener.reply()[2], *write[1:])
+            equal(follower.wait(30), int(bool(write)), f"the exit code with {write}: {follower.output('stdout')}")
