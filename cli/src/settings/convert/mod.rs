@@ -246,6 +246,20 @@ mod tests {
     }
 
     #[test]
+    fn a_snapshot_of_any_age_is_loaded() {
+        for (lines, expected) in [
+            ("save 2 1", Some(u32::MAX)),
+            ("port 1", Some(u32::MAX)),
+            ("appendonly yes\nsave ''", Some(u32::MAX)),
+            ("save ''", None),
+            ("sentinel monitor a b 1 2", None),
+        ] {
+            let settings: Settings = toml::from_str(&translate(lines)).expect("valid settings");
+            assert_eq!(settings.snapshot_max_age, expected, "{lines}");
+        }
+    }
+
+    #[test]
     fn no_secret_reaches_the_log() {
         let text =
             "requirepass sesame\nmasterauth sesame\nuser a on >sesame\nsentinel auth-pass a sesame";

@@ -78,6 +78,12 @@ fn of_server(directives: &[Directive]) -> Translation {
         .chain(is_append_only.then_some(APPEND_ONLY_SECONDS))
         .min();
     let mut translation = each_line(directives, |name, values| judge(name, values, period));
+    if translation.value_of("snapshot_dir").is_some() {
+        translation.push(
+            "Redis loads a snapshot of any age; remove this line to drop evictable keys that are too old after a crash",
+            Verdict::set("snapshot_max_age", &u32::MAX.to_string()),
+        );
+    }
     translation.shut_http();
     // Fulmar takes port 0 for any free port.
     if translation.value_of("port") == Some("0")
