@@ -223,6 +223,11 @@ mod tests {
             ("appendonly yes\nsave ''", "\nsnapshot_every = 60 "),
             ("databases 64", "databases: CHECK"),
             ("proto-max-bulk-len 1gb", "len: CHECK"),
+            (
+                "proto-max-bulk-len 2mb",
+                "max_value_size = \"2MiB\"  # line 1",
+            ),
+            ("hz 10", "max_value_size = \"512MiB\"  # Redis's default"),
             ("replica-read-only no", "only: CHECK"),
             ("sentinel notification-script a b", "script: CHECK"),
             (

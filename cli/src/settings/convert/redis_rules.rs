@@ -7,11 +7,12 @@ use super::Verdict;
 use crate::size::Size;
 
 /// Redis's defaults where Fulmar has others.
-pub(super) const DEFAULTS: [&str; 6] = [
+pub(super) const DEFAULTS: [&str; 7] = [
     "bind * -::*",
     "protected-mode yes",
     "maxmemory 0",
     "maxmemory-policy noeviction",
+    "proto-max-bulk-len 512mb",
     "dir .",
     "save 3600 1 300 100 60 10000",
 ];

@@ -5,7 +5,7 @@ import tempfile
 from pathlib import Path
 
 from checks import check
-from harness import require
+from harness import Server, free_port, require, wait_until
 from manual.pages import ONCE
 from redis_py import equal
 from resp import Connection
@@ -37,3 +37,23 @@ def redis_cli_knows_the_arguments(context):
         for name in ("MSET", "ZADD", "SCAN", "SORT", "LMPOP", "ZUNIONSTORE", "MEMORY USAGE"):
             equal(usage(server.port, name), usage(referee.port, name), name)
         require("key [IFVERSION versions] [IFNOTVERSION versions]" in usage(server.port, "GETITEM"), "a command that only Fulmar has")
+
+
+@check(timeout=60, **ONCE)
+def a_converted_server_takes_values_as_long_as_redis_does(context):
+    """As far as its memory goes. With little, it still starts and serves."""
+    for memory, fits in ("1gb", True), ("8mb", False):
+        with tempfile.TemporaryDirectory() as folder:
+            old, new, port = Path(folder, "redis.conf"), Path(folder, "fulmar.toml"), free_port()
+            old.write_text(f'bind 127.0.0.1\nport {port}\nmaxmemory {memory}\nmaxmemory-policy allkeys-lru\nsave ""\n')
+            equal((converted := printed(context.server, "convert", old)).returncode, 0, converted.stderr)
+            new.write_text(converted.stdout)
+            server = Server.spawn([context.server, "serve", "--config", new])
+            try:
+                wait_until(lambda port=port: "PONG" in printed("redis-cli", "-p", port, "PING").stdout, 10, "it answers")
+                with Connection(port, 30) as link:
+                    for command in ("SETBIT", "bits", 600_000_000, 1), ("SET", "long", bytes(70 << 20)):
+                        equal((reply := link.call(*command)) in (0, b"OK"), fits, f"{command[0]} with {memory}: {reply}")
+                    link.ok("SET", "short", 1)
+            finally:
+                server.kill()
