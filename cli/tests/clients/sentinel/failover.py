@@ -116,6 +116,8 @@ def replicas_are_replicas(context):
             primary.kill()
             host, port = standby.host, standby.replica_port
             equal(listener.reply()[2].decode(), f"slave {host}:{port} {host} {port} @ mymaster {replica.host} {replica.port}", "+slave")
+        flags = {int(one["port"]): one["flags"] for one in map(fields, ask(standby, "SENTINEL", "REPLICAS", "mymaster"))}
+        equal(flags, {standby.replica_port: b"slave", primary.replica_port: b"s_down,slave,disconnected"}, "the replicas afterwards")
 
 
 @check(timeout=120, **ONCE)

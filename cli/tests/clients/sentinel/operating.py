@@ -79,3 +79,36 @@ def tls_clients_are_given_tls_ports(context):
                 for kind, role in (["REPLICAS", "mymaster"], b"slave"), (["MASTERS"], b"master"), (["SENTINELS", "mymaster"], b"sentinel"):
                     wait_until(lambda kind=kind, ports=ports: ports(kind), 30, f"it names {kind}")
                     equal({call(port, "ROLE")[0] for port in ports(kind)}, {role}, f"{has_plain=}, {tls_cluster=}, {is_encrypted=}")
+
+
+@check(timeout=90, **ONCE)
+def a_dead_replica_stays_listed(context):
+    """An exporter's alert compares the number of replicas with that of the good ones."""
+    up, down = b"slave", b"s_down,slave,disconnected"
+    with three_sentinels(context, layout="whole", replicas=2) as cluster:
+        master = master_of(cluster)
+        heir, victim = (node for node in cluster.nodes if node is not master)
+
+        def listed(name="flags"):
+            return {int(one["port"]): one[name] for one in map(fields, ask(master, "SENTINEL", "REPLICAS", "mymaster"))}
+
+        def require_flags(of_heir, of_victim):
+            wait_until(lambda: listed() == {heir.replica_port: of_heir, victim.replica_port: of_victim}, 20, f"{of_heir} and {of_victim}")
+            equal(fields(ask(master, "SENTINEL", "MASTER", "mymaster"))["num-slaves"], b"2", "num-slaves")
+            require(b",slaves=2," in ask(master, "INFO", "sentinel"), "INFO counts otherwise")
+
+        master.call("SET", "key", 1)
+        victim.kill()
+        require_flags(up, down)
+        victim.start()
+        require_flags(up, up)
+        offset = master.info("replication")["master_repl_offset"].encode()
+        wait_until(lambda: set(listed("slave-repl-offset").values()) == {offset}, 10, "they have the master's offset")
+        equal(set(listed("slave-priority").values()), {b"100"}, "priorities")
+        cluster.wait_ready()
+        victim.kill()
+        require_flags(up, down)
+        ask(master, "SENTINEL", "FAILOVER", "mymaster")
+        wait_until(lambda: master_of(cluster) is heir, 20, "the live replica takes over")
+        ask(master, "SENTINEL", "RESET", "*")
+        require(victim.replica_port not in listed(), "it is listed after RESET")

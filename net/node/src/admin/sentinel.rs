@@ -17,7 +17,9 @@ use crate::cluster::operator_requests::AdminRequest;
 use crate::host::socket::ClientAddress;
 use crate::locks::lock;
 use crate::process::Process;
+use crate::report::collect::node_stats;
 use crate::report::facts::NodeConfig;
+use crate::report::replication::ShownRole;
 
 /// What INFO shows without a password.
 pub(super) const OPEN_SECTIONS: &[&[u8]] = &[b"server", b"sentinel"];
@@ -163,17 +165,7 @@ pub(super) fn answer(
                 master.describe((flags, master.port), &more, reply);
             }
         }
-        SentinelCommand::Replicas => {
-            let more = [
-                ("role-reported", "slave"),
-                ("master-link-status", "ok"),
-                ("master-host", &master.host),
-                ("master-port", &port),
-            ];
-            reply.array(replicas.len());
-            (replicas.iter())
-                .for_each(|one| one.describe(("slave", one.replica_port), &more, reply));
-        }
+        SentinelCommand::Replicas => reply_replicas(&replicas, master, node, reply),
         SentinelCommand::Sentinels => {
             let port_of = |one: &Instance| match is_sentinel_for(client, node.process()) {
                 true => sentinels.ports.get(&one.member?).copied(),
@@ -222,10 +214,46 @@ pub(super) fn answer(
     Ok(())
 }
 
+/// Clients skip those that are flagged, and exporters count them.
+fn reply_replicas(
+    replicas: &[&Instance],
+    master: &Instance,
+    node: &NodeHandle<'_, '_>,
+    reply: &mut dyn ReplySink,
+) {
+    let (view, stats, port) = (
+        node.cluster(),
+        node_stats(node.process()).shards.replication,
+        master.port.to_string(),
+    );
+    reply.array(replicas.len());
+    for one in replicas {
+        let (flags, link, offset) = match one.member.filter(|_| !one.is_down) {
+            Some((id, _)) => (
+                "slave",
+                "ok",
+                ShownRole::offset_of(id, view.as_deref(), &stats),
+            ),
+            None => ("s_down,slave,disconnected", "err", 0),
+        };
+        let more = [
+            ("role-reported", "slave"),
+            ("master-link-status", link),
+            ("master-host", &master.host),
+            ("master-port", &port),
+            // Redis's default: any replica may be promoted.
+            ("slave-priority", "100"),
+            ("slave-repl-offset", &offset.to_string()),
+        ];
+        one.describe((flags, one.replica_port), &more, reply);
+    }
+}
+
 /// Begins a planned hand-over to one of the replicas, which loses no write.
 fn fail_over(replicas: &[&Instance], node: &NodeHandle<'_, '_>) -> Result<(), CommandError> {
     let chosen = replicas
         .iter()
+        .filter(|one| !one.is_down)
         .max_by_key(|one| one.is_own)
         .and_then(|one| one.member);
     let view = node

@@ -173,7 +173,7 @@ impl Control<'_> {
                 self.sentinel.reminders_count = REMINDERS_COUNT;
             }
             if !is_encrypted {
-                lock(&self.shared.sentinels).note_live(&old, &live);
+                lock(&self.shared.sentinels).note_live(&old, &live, view.topology().is_whole());
             }
             for name in &self.process.config.sentinel_names {
                 for (channel, text) in events(name, &old, &live) {

@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Write};
 
+use fulmar_cluster::NodeId;
 use fulmar_protocol::ReplySink;
 use fulmar_shard::{FollowerLag, ReplicationStats};
 
@@ -134,6 +135,16 @@ impl ShownRole {
             reply_text_pair(one.host, &one.port.to_string(), reply);
             reply.bulk(one.offset(offset).to_string().as_bytes());
         }
+    }
+
+    /// A replica's offset in the layout `whole`. Only the primary knows a lag; any other node tells its own offset.
+    pub(crate) fn offset_of(
+        replica: NodeId,
+        view: Option<&ClusterView>,
+        stats: &ReplicationStats,
+    ) -> u64 {
+        let lag = stats.followers.iter().find(|lag| lag.node == replica);
+        (Self::default().offset(view, stats)).saturating_sub(lag.map_or(0, |lag| lag.entries))
     }
 
     /// It counts writes. In a cluster it begins at 1, since Lettuce reads from no replica at 0.

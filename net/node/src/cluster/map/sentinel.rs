@@ -25,7 +25,9 @@ pub(crate) struct Sentinels {
 
 impl Sentinels {
     /// The live nodes have changed. A new one takes the place of an absent one, so these are never more than the cluster has had.
-    pub(crate) fn note_live(&mut self, before: &[Instance], live: &[Instance]) {
+    ///
+    /// As in Redis, a replica stays one when it is gone, and so does the master of the layout `whole`.
+    pub(crate) fn note_live(&mut self, before: &[Instance], live: &[Instance], is_whole: bool) {
         for new in live.iter().filter(|one| !one.is_among(before)) {
             let place = self.absent.iter().position(|one| one.id == new.id);
             if !self.absent.is_empty() {
@@ -36,7 +38,7 @@ impl Sentinels {
             .iter()
             .filter(|one| !one.is_among(live) && !one.is_own);
         self.absent.extend(gone.map(|one| Instance {
-            is_replica: false,
+            is_replica: one.is_replica || is_whole && before.first() == Some(one),
             is_down: true,
             ..one.clone()
         }));
@@ -77,7 +79,7 @@ pub(crate) struct Instance {
     pub(crate) member: Option<(NodeId, Incarnation)>,
     pub(crate) id: String,
     pub(crate) is_own: bool,
-    /// Its replica port has all keys.
+    /// Its replica port has all keys, or had them before it went down.
     pub(crate) is_replica: bool,
     /// It does not answer.
     pub(crate) is_down: bool,
