@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import itertools
-import re
 
 from checks import check
 from cluster import Cluster, fields
@@ -61,25 +60,30 @@ def nodes_name_their_zones(context):
                         equal(zone, zone_of(cluster.node_at(node.host, named)), f"the map's zone of {named}")
 
 
-def gets_at(node):
-    return int(re.match(r"calls=(\d+)", node.info("commandstats").get("cmdstat_get", "calls=0"))[1])
+def hits_at(node):
+    """The reads that it has served itself. cmdstat_get also counts those that it forwards."""
+    return int(node.info("stats")["keyspace_hits"])
 
 
-async def read_in_zone(nodes, home):
-    """Reads each key once from the zone of `home`; returns how many reads each node got."""
+async def read_in_zone(nodes, home, ports=None):
+    """Reads each key once from the zone of `home`; returns how many reads each node served. A standalone client gets `ports`."""
     try:
         import glide
     except ImportError:
         raise Skip("valkey-glide is not installed") from None
     # Plain AZ_AFFINITY prefers a replica in another zone to the primary in its own.
-    client = await glide.GlideClusterClient.create(glide.GlideClusterClientConfiguration(
-        [glide.NodeAddress(nodes[0].host, nodes[0].map_port)], request_timeout=10_000,
-        read_from=glide.ReadFrom.AZ_AFFINITY_REPLICAS_AND_PRIMARY, client_az=zone_of(home)))
+    options = {"request_timeout": 10_000, "read_from": glide.ReadFrom.AZ_AFFINITY_REPLICAS_AND_PRIMARY, "client_az": zone_of(home)}
+    if ports:
+        addresses = [glide.NodeAddress(node.host, port) for node, port in zip(nodes, ports, strict=True)]
+        client = await glide.GlideClient.create(glide.GlideClientConfiguration(addresses, **options))
+    else:
+        addresses = [glide.NodeAddress(nodes[0].host, nodes[0].map_port)]
+        client = await glide.GlideClusterClient.create(glide.GlideClusterClientConfiguration(addresses, **options))
     try:
-        before = {node: gets_at(node) for node in nodes}
+        before = {node: hits_at(node) for node in nodes}
         for key in KEYS:
             equal(await client.get(key), key.encode(), key)
-        return {node: count for node in nodes if (count := gets_at(node) - before[node])}
+        return {node: count for node in nodes if (count := hits_at(node) - before[node])}
     finally:
         await client.close()
 
@@ -93,3 +97,7 @@ def glide_reads_at_the_nodes_of_its_zone(context):
             equal(link.ok("WAIT", 2, 8000), 2, "WAIT")
             for home in cluster.nodes:
                 equal(asyncio.run(read_in_zone(cluster.nodes, home)), {home: len(KEYS)}, f"reads in {layout}")
+                if layout == "whole":
+                    primary = cluster.owner_of(KEYS[0])
+                    ports = [node.port if node is primary else node.replica_port for node in cluster.nodes]
+                    equal(asyncio.run(read_in_zone(cluster.nodes, home, ports)), {home: len(KEYS)}, "reads of the standalone client")
