@@ -172,6 +172,15 @@ def a_script_reads_a_string_beyond_the_room_for_replies(context):
         require(Ways(server, value, "long").script()() == "done", "it was refused")
 
 
+@check(timeout=30, shards=(1, 2), only="fulmar")
+def an_offset_beyond_the_limit_evicts_nothing(context):
+    with context.serve(max_memory="32MiB") as server, Connection(server.port) as link:
+        link.ok("MSET", *range(2_000))
+        for command in ("SETRANGE", "far", 40 << 20, "x"), ("SETBIT", "far", 320 << 20, 1), ("BITFIELD", "far", "SET", "u8", 320 << 20, 1):
+            require("OOM" in str(link.call(*command)), f"{command[0]} is not refused")
+            require(link.ok("DBSIZE") == 1_000, f"{command[0]} has left {link.ok('DBSIZE')} keys")
+
+
 @check(timeout=120, shards=(1,), only="fulmar")
 def by_a_crowd(context):
     """The short buffers of many clients add up, too."""

@@ -8,6 +8,7 @@ use std::iter::once;
 use std::ops::Range;
 
 use fulmar_cluster::replication::{Fate, WriteId};
+use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_engine::{Attributes, Collection, CollectionType, Expiry, Item, ItemValue, Key};
 use fulmar_engine::{KeyHasher, Version};
 use fulmar_protocol::CommandError;
@@ -541,7 +542,19 @@ impl<'s, 'k> Entry<'s, 'k> {
         bytes: &[u8],
         event: KeyEvent,
     ) -> Result<usize, CommandError> {
+        self.require_room_for(offset + bytes.len())?;
         self.edit(event, Extent::of(bytes), |edit| edit.write(offset, bytes))
+    }
+
+    /// Refuses a length that its value can never have. Growing towards it would first evict all other keys.
+    pub fn require_room_for(&self, len: usize) -> Result<(), CommandError> {
+        let cache = &self.shard.cache;
+        let budget = self.shard.budget.as_ref().filter(|_| len > PAGE_BYTES);
+        match budget.is_some_and(|one| len >= one.value_bytes_max(cache, cache.share_of(&self.key)))
+        {
+            true => Err(CommandError::OutOfMemory),
+            false => Ok(()),
+        }
     }
 
     /// Lets `act` change its value. If it does, even if it fails later, that counts as one write with this event.

@@ -156,6 +156,7 @@ pub(super) fn bit_field(call: &mut Call<'_>, may_write: bool) -> Replied {
         Some(_) => entry.use_string()?.map(|value| value.len()),
         None => entry.read_string(|value| value.len())?,
     };
+    entry.require_room_for(last.map_or(0, |last| last + 1))?;
     let extent = Extent {
         writes_count,
         bytes_count: writes_count * FIELD_BYTES_MAX,
