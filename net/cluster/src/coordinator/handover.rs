@@ -185,10 +185,14 @@ impl Coordinator {
                 .into_iter()
                 .map(|one| (one.node, one)),
         );
+        let mut stayers = Vec::from_iter(shares.keys().copied());
         if shares.keys().any(|node| !capacities[node].is_stand_in) {
             shares.retain(|node, _| !capacities[node].is_stand_in);
         }
-        let stayers = Vec::from_iter(shares.keys().copied());
+        // A stand-in is better than no replica.
+        if shares.len() > 1 {
+            stayers.retain(|node| shares.contains_key(node));
+        }
         let load = |node: &NodeId, count: usize| {
             count * usize::from(u16::MAX) / usize::from(capacities[node].weight.max(1))
         };
