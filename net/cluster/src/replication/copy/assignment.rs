@@ -101,11 +101,15 @@ impl RangeCopy {
             start,
             is_branch: self.branch.is_some(),
         });
+        // Another replica may lack some of the writes that a follower inherits.
+        self.saved_until = match self.is_primary() {
+            true => start,
+            false => self.floor.min(start),
+        };
         self.assignment = Assignment::Primary {
             start_offset: log_head,
         };
-        // Another replica may lack some of the writes that it inherits.
-        (self.state, self.saved_until) = (State::Idle, self.floor.min(start));
+        self.state = State::Idle;
         self.completeness = Completeness::Complete;
         (self.freshness, self.is_restored) = (Freshness::Current, false);
         (self.seq, self.head, self.rewound_to) = (start, start, None);

@@ -198,10 +198,18 @@ impl Replication {
             .senders
             .iter()
             .filter(|one| !is_heir_known || one.core().node == next.copies(range).primary);
+        // A former primary has all writes up to the end of its own term.
+        let inherited_from = |node| {
+            let mut pairs = copy.history.forks().windows(2);
+            let last = pairs.rfind(|pair| pair[0].primary_term.primary == node);
+            last.map_or(Seq(0), |pair| pair[1].start)
+        };
         heirs
             .filter_map(|one| {
-                one.of_place(place)?
-                    .last_saved(copy.replicas.contains(&one.core().node))
+                let node = one.core().node;
+                let is_replica = copy.replicas.contains(&node);
+                let (seq, offset) = one.of_place(place)?.last_saved(is_replica)?;
+                Some((seq.max(inherited_from(node)), offset))
             })
             .fold((copy.seq, self.log.head()), |least, (seq, offset)| {
                 (least.0.min(seq.max(copy.saved_until)), least.1.min(offset))
