@@ -69,7 +69,8 @@ mod wheel;
 pub use attributes::{Attributes, Freshness, Version};
 pub use cache::{
     Cache, Chain, Draft, Editor, End, Guide, Idleness, Lag, Lease, LongReadId, Need, PackedCopy,
-    Progress, Put, Reclaim, Rooms, SAMPLED_STRING_BYTES_MAX, SWEEP_MEMORY_DIVISOR, Supply, Traffic,
+    Progress, Put, Reclaim, Rooms, SAMPLED_STRING_BYTES_MAX, SWEEP_MEMORY_DIVISOR, StringReadId,
+    Supply, Traffic,
 };
 pub use collection::{
     Collection, CollectionType, Direction, Element, FieldDeadline, Text, key_of_score,

@@ -174,10 +174,13 @@ impl Cache {
         bytes: &[u8],
         deadline: Option<Time>,
     ) -> Result<(), StoreError> {
-        if let Some(handle) = old.filter(|&handle| {
-            self.is_growable(handle) && !self.slab.meta(handle).has(Meta::ENCODED)
-        }) {
-            return self.write_in_place(key, handle, offset, bytes);
+        if let Some(handle) = old.filter(|&handle| !self.slab.meta(handle).has(Meta::ENCODED))
+            && let Some(result) =
+                self.change_in_place((key, handle), offset..offset + bytes.len(), |cache| {
+                    cache.write_in_place(key, handle, offset, bytes)
+                })
+        {
+            return result;
         }
         let attributes = self.attributes_after_edit(old);
         let mut chain = match old {

@@ -209,8 +209,10 @@ impl Cache {
             self.unpin_item(handle);
             return result.map(drop);
         }
-        if self.is_growable(handle) {
-            return self.change_header(key, handle, deadline, attributes);
+        if let Some(result) = self.change_in_place((key, handle), 0..0, |cache| {
+            cache.change_header(key, handle, deadline, attributes)
+        }) {
+            return result;
         }
         let chain = self.chain_of_item(key, handle)?;
         self.commit(key, chain, deadline, attributes)

@@ -22,13 +22,7 @@ use crate::slab::{Bin, ClassId, Handle};
 use crate::time::Time;
 
 impl Cache {
-    /// Whether an item is a long value that may change in place.
-    pub(super) fn is_growable(&self, handle: Handle) -> bool {
-        let meta = self.slab.meta(handle);
-        meta.has(Meta::CHAIN) && !meta.has(Meta::LEASED)
-    }
-
-    /// Writes into a growable value, with zeros in a gap behind its end. O(bytes), plus the segments
+    /// Writes into a long value that is not leased, with zeros in a gap behind its end. O(bytes), plus the segments
     /// between what is overwritten and the nearer end.
     pub(super) fn write_in_place(
         &mut self,
@@ -64,7 +58,7 @@ impl Cache {
         }
     }
 
-    /// Replaces the header of a growable value by one with this deadline and these attributes. The segments stay.
+    /// Replaces the header of such a value by one with this deadline and these attributes. The segments stay.
     /// O(1).
     pub(super) fn change_header(
         &mut self,

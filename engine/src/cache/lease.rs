@@ -120,6 +120,14 @@ impl LeaseTable {
         self.counts.iter().map(|&(handle, _)| handle)
     }
 
+    /// How often an item is leased.
+    pub(super) fn count_of(&self, handle: Handle) -> u32 {
+        let found = self
+            .counts
+            .find(spread(handle), |&(held, _)| held == handle);
+        found.map_or(0, |&(_, count)| count)
+    }
+
     /// Counts one more; true if it is the first.
     fn add(&mut self, handle: Handle) -> bool {
         let hash = spread(handle);

@@ -15,7 +15,7 @@
 //! | `compress` | strings stored in fewer bytes |
 //! | `flash` | strings that go to a disk, and come back |
 //! | `field_timers` | hashes whose fields expire |
-//! | `long_reads` | a large collection, read in steps |
+//! | `long_reads`, `string_reads` | a large collection or a long string, read in steps |
 //! | `sweep` | all items in their order of use, read in steps |
 //! | `idle` | how long an item was not used |
 //! | `backdate` | items that keep the age that they had in another cache |
@@ -58,6 +58,7 @@ mod read;
 mod s3_fifo;
 mod samples;
 mod shares;
+mod string_reads;
 mod sweep;
 #[cfg(test)]
 mod tests;
@@ -80,6 +81,7 @@ use lease::LeaseTable;
 pub use long_reads::{LongReadId, Progress};
 pub(crate) use s3_fifo::FIRST_DIVISOR;
 pub use samples::SAMPLED_STRING_BYTES_MAX;
+pub use string_reads::StringReadId;
 pub use sweep::SWEEP_MEMORY_DIVISOR;
 
 use crate::attributes::Version;
@@ -146,6 +148,7 @@ pub struct Cache {
     flash: Option<Box<Tier>>,
     trees: Trees,
     long_reads: long_reads::LongReads,
+    string_reads: string_reads::StringReads,
     sweep: Option<Box<sweep::Sweep>>,
     age_demand: idle::AgeDemand,
     /// The items of trees that no key has yet.
@@ -243,6 +246,7 @@ impl Cache {
             flash: None,
             trees: Trees::default(),
             long_reads: long_reads::LongReads::default(),
+            string_reads: string_reads::StringReads::default(),
             sweep: None,
             age_demand: idle::AgeDemand::default(),
             anchors: Vec::new(),

@@ -1,7 +1,7 @@
 //! One test per behaviour.
 
 use crate::ShareId;
-use crate::cache::{Cache, End};
+use crate::cache::{Cache, End, Progress};
 use crate::config::{Config, ConfigError};
 use crate::error::{IncrError, StoreError};
 use crate::eviction::Eviction;
@@ -469,6 +469,75 @@ fn leased_value_outlives_delete_overwrite_and_flush() {
             assert_eq!(cache.stats().zombies, 0);
             assert_eq!(cache.stats().leased_bytes, 0);
         }
+    }
+}
+
+#[test]
+fn string_is_read_as_it_was_while_edits_evict_nothing() {
+    let (mut cache, mut rng, big) = (cache(4 * MIB), fastrand::Rng::with_seed(7), key(b"big"));
+    let mut value = vec![0; 2 * MIB + 5];
+    rng.fill(&mut value);
+    assert_eq!(cache.set(&big, &value, Expiry::Never, Time(0)), Ok(()));
+    for number in 0..300u32 {
+        let stored = cache.set(
+            &key(&number.to_le_bytes()),
+            &[0; 4_000],
+            Expiry::Never,
+            Time(0),
+        );
+        assert_eq!(stored, Ok(()));
+    }
+    let mut reads = Vec::new();
+    for round in 0..40 {
+        if round < 2 {
+            let id = cache.string_read_begin(&big, Time(0)).expect("live");
+            reads.push((id, value.clone(), Vec::new()));
+        }
+        for _ in 0..20 {
+            let bytes = vec![rng.u8(..); rng.usize(1..200)];
+            let offset = rng.usize(..value.len() - bytes.len());
+            value[offset..][..bytes.len()].copy_from_slice(&bytes);
+            assert_eq!(
+                cache.set_range(&big, offset, &bytes, Time(0)),
+                Ok(value.len())
+            );
+        }
+        value.extend(b"more");
+        assert_eq!(cache.append(&big, b"more", Time(0)), Ok(value.len()));
+        let expiry = [Expiry::At(Time(9)), Expiry::Never][round % 2];
+        assert_eq!(cache.set_expiry(&big, expiry, Time(0)), Ok(true));
+        for (id, _, seen) in &mut reads {
+            cache.string_read_step(id, 70_001, seen);
+        }
+        cache.check_integrity();
+    }
+    for (id, expected, seen) in reads {
+        assert!(seen == expected);
+        cache.string_read_end(id);
+    }
+    assert!(value_of(&cache, b"big", Time(0)) == Some(value));
+    assert_eq!((cache.stats().evicted, cache.stats().leased_bytes), (0, 0));
+}
+
+#[test]
+fn string_that_is_being_read_is_copied_for_a_large_edit_or_a_lease() {
+    for (edited_bytes, is_leased) in [(2 * MIB, false), (1, true)] {
+        let (mut cache, big, value) = (cache(8 * MIB), key(b"big"), vec![b'o'; 2 * MIB]);
+        assert_eq!(cache.set(&big, &value, Expiry::Never, Time(0)), Ok(()));
+        let id = cache.string_read_begin(&big, Time(0)).expect("live");
+        assert_eq!(cache.set_range(&big, 99, b"first", Time(0)), Ok(2 * MIB));
+        let lease = is_leased.then(|| cache.lease(&big, Time(0)).expect("live"));
+        let written = cache.set_range(&big, 0, &vec![b'n'; edited_bytes], Time(0));
+        assert_eq!((written, cache.stats().zombies), (Ok(2 * MIB), 1));
+        let mut seen = Vec::new();
+        assert_eq!(
+            cache.string_read_step(&id, 2 * MIB, &mut seen),
+            Progress::Done
+        );
+        assert!(seen == value);
+        cache.string_read_end(id);
+        lease.into_iter().for_each(|lease| cache.release(lease));
+        assert_eq!(cache.stats().zombies, 0);
     }
 }
 

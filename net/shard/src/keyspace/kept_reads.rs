@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use fulmar_engine::{Cache, Direction, Element, Lease, LongReadId, Progress, Time};
+use fulmar_engine::{Cache, Direction, Element, LongReadId, Progress, StringReadId, Time};
 
 use super::Keyspace;
 use super::long_read::STEP_BYTES;
@@ -29,14 +29,14 @@ struct KeptRead {
 }
 
 enum Rest {
-    String { lease: Lease, offset: usize },
+    String(StringReadId),
     Elements(LongReadId, PartWriter),
 }
 
 impl Rest {
     fn end(self, cache: &mut Cache) {
         match self {
-            Self::String { lease, .. } => cache.release(lease),
+            Self::String(id) => cache.string_read_end(id),
             Self::Elements(id, _) => cache.long_read_end(id),
         }
     }
@@ -70,8 +70,7 @@ impl Keyspace<'_> {
     /// Begins a read of a string that is in memory. Returns its id, which is never 0.
     pub fn begin_string_read(&mut self, key: &[u8]) -> Option<u64> {
         let (shard, key) = self.shards.locate(key);
-        let lease = shard.cache.lease(&key, self.now.time)?;
-        let rest = Rest::String { lease, offset: 0 };
+        let rest = Rest::String(shard.cache.string_read_begin(&key, self.now.time)?);
         Some(shard.kept_reads.add(rest, &mut shard.cache, self.now.time))
     }
 
@@ -103,18 +102,7 @@ impl Keyspace<'_> {
             return Progress::GivenUp;
         };
         let progress = match &mut read.rest {
-            Rest::String { lease, offset } => {
-                let value = shard.cache.leased_value(lease);
-                let part = std::mem::replace(offset, *offset + STEP_BYTES)..*offset;
-                value
-                    .parts_in(part)
-                    .for_each(|piece| out.extend_from_slice(piece));
-                if *offset < value.len() {
-                    Progress::More
-                } else {
-                    Progress::Done
-                }
-            }
+            Rest::String(id) => shard.cache.string_read_step(id, STEP_BYTES, out),
             Rest::Elements(id, write) => {
                 shard.long_read_step(&key, *id, self.now, &mut |element| write(element, out))
             }
