@@ -174,6 +174,33 @@ def redis_cli_backs_up_the_large_keys_of_a_full_server(context):
             require_loadable(context, server.port, folder)
 
 
+@check(timeout=60, **ONCE)
+def an_edit_during_a_backup_evicts_nothing(context):
+    with context.serve(max_memory="64MiB") as server, Connection(server.port, 60) as link:
+        link.ok("SET", "bits", value := os.urandom(30_000_000))
+        for first in range(0, 8_000, 100):
+            send_all(link, [*(("SET", number, os.urandom(4_000)) for number in range(first, first + 100)), ("TOUCH", "bits")])
+        send_all(link, [("DEL", number) for number in range(7_900, 8_000)])
+        count, payload = link.ok("DBSIZE"), b""
+        with subprocess.Popen(["redis-cli", "-p", str(server.port), "--rdb", "-"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as backup:
+            while part := backup.stdout.read(1_000_000):
+                payload += part
+                if value[:99] in payload:
+                    send_all(link, [("SETRANGE", "bits", len(value) - 3, "new"), ("APPEND", "bits", "more"), ("EXPIRE", "bits", 999)])
+        equal((backup.returncode, link.ok("DBSIZE"), value in payload), (0, count, True), "the exit code, the keys, and the string as it was")
+
+
+@check(timeout=60, **ONCE)
+def an_export_evicts_nothing_at_the_node_that_forwards_it(context):
+    with Cluster(context, 2, replicas=0, layout="spread", max_memory="24MiB") as cluster, cluster.nodes[0].connect(60) as link:
+        send_all(link, (("SET", number, os.urandom(4_000)) for number in range(14_000)))
+        cluster.nodes[1].call("SET", "last", 1)
+        time.sleep(2)
+        require((count := link.ok("DBSIZE")) < 14_000, "it is not full")
+        report = tool(context, cluster.nodes[1].port, "export", f"{tempfile.mkdtemp()}/dump.rdb")
+        equal(link.ok("DBSIZE"), count, report)
+
+
 @check(timeout=100, **ONCE)
 def a_backup_that_would_be_wrong_is_broken_off(context):
     for layout in ("spread", "whole"):

@@ -35,6 +35,7 @@ impl CommandId {
     pub const SCAN: Self = Self::named("scan");
     pub const SAVE: Self = Self::named("save");
     pub const DISCARD: Self = Self::named("discard");
+    pub const DUMP: Self = Self::named("dump");
     pub const ECHO: Self = Self::named("echo");
     pub const EXEC: Self = Self::named("exec");
     pub const GET: Self = Self::named("get");

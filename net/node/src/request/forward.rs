@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fulmar_cluster::{NodeId, Range};
 use fulmar_commands::acl::User;
-use fulmar_commands::table::Scope;
+use fulmar_commands::table::{CommandId, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_shard::{Access, Outcome, Purpose, UNASKED_BYTES_MAX};
@@ -35,6 +35,10 @@ impl Client {
         }
         self.require_room_for_foreign_keys(context.output)?;
         context.require_room(1)?;
+        if spec.id == CommandId::DUMP {
+            // The replies to an export must evict nothing here either.
+            context.dispatcher.process().budget.lend_for_parts();
+        }
         let mut staged_bytes = 0;
         if request.bytes_count() > UNASKED_BYTES_MAX {
             // It is kept for another attempt, and copied into frames. These take the room that its streamed values leave.
