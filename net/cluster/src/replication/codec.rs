@@ -72,6 +72,7 @@ const REFUSE: u8 = 5;
 const RESET: u8 = 6;
 const MISSING: u8 = 7;
 const SYNC_RATE: u8 = 8;
+const HAS_FLASH: u8 = 9;
 
 const FROM_NOTHING: u8 = 0;
 const FROM_SEQ: u8 = 1;
@@ -487,6 +488,7 @@ impl ControlSink for ControlEncoder<'_> {
                 term.write(out);
             }
             Control::Reset => out.put_u8(RESET),
+            Control::HasFlash => out.put_u8(HAS_FLASH),
             Control::SyncRate(rate) => {
                 out.put_u8(SYNC_RATE);
                 rate.write(out);
@@ -541,6 +543,7 @@ pub fn decode_control(
             sink.control(&Control::Refuse { range, term });
         }
         RESET => sink.control(&Control::Reset),
+        HAS_FLASH => sink.control(&Control::HasFlash),
         SYNC_RATE => sink.control(&Control::SyncRate(Field::read(input)?)),
         _ => return Err(ReplicationError::OutOfRange),
     }
@@ -936,6 +939,7 @@ mod tests {
             Control::Refuse { range, term },
             Control::Reset,
             Control::SyncRate(1 << 40),
+            Control::HasFlash,
         ]
     }
 

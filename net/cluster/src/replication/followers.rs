@@ -10,6 +10,11 @@ impl Replication {
         self.senders.iter().map(|sender| sender.to)
     }
 
+    /// Whether one of them has said that it has flash.
+    pub fn has_follower_with_flash(&self) -> bool {
+        self.senders.iter().any(|sender| sender.has_flash)
+    }
+
     /// A connection to a follower's core is open, so a session begins. False if by the topology that core, in
     /// this start of its node, follows nothing here.
     pub fn handle_connected(&mut self, to: Address) -> bool {

@@ -233,6 +233,8 @@ pub enum Control<'a> {
     Reset,
     /// Full syncs should bring at most so many bytes a second.
     SyncRate(u64),
+    /// The follower has flash, where strings lose their stamps.
+    HasFlash,
 }
 
 /// What a copy has, as it answers an offer.

@@ -95,6 +95,8 @@ pub(super) struct FollowerSender {
     wants_sync: bool,
     /// The bytes a second that the follower takes of a full sync.
     sync_rate_max: u64,
+    /// The follower has said so.
+    pub(super) has_flash: bool,
     is_catching_up: bool,
     /// All ranges are known to be in the stage `Following`, which spares each cut a pass over them.
     follows_all: bool,
@@ -172,6 +174,7 @@ impl FollowerSender {
             advanced: RangeSet::EMPTY,
             wants_sync: false,
             sync_rate_max: u64::MAX,
+            has_flash: false,
             is_catching_up: false,
             follows_all: false,
             split: None,

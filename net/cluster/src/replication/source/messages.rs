@@ -87,6 +87,9 @@ impl Source {
             if let Some(rate) = self.new_sync_rate.take() {
                 sink.control(&Control::SyncRate(rate));
             }
+            if self.has_flash && !std::mem::replace(&mut self.is_flash_told, true) {
+                sink.control(&Control::HasFlash);
+            }
             self.acked_number = self.number;
             self.group += 1;
             polled.number = Some(self.number);

@@ -55,6 +55,9 @@ pub(super) struct Source {
     is_reset_due: bool,
     /// It goes with the next messages.
     pub(super) new_sync_rate: Option<u64>,
+    /// Whether this node has flash and may say so, and whether it has said so in this session.
+    pub(super) has_flash: bool,
+    is_flash_told: bool,
     /// Something is missing in this session, so nothing more of it is applied.
     is_broken: bool,
     refusals: Vec<(Range, Term)>,
@@ -106,6 +109,8 @@ impl Source {
             group: 0,
             is_reset_due: false,
             new_sync_rate: None,
+            has_flash: false,
+            is_flash_told: false,
             is_broken: false,
             refusals: Vec::new(),
             stages: Stages::default(),
@@ -173,7 +178,7 @@ impl Source {
         } else {
             0
         };
-        (self.is_reset_due, self.is_broken) = (false, false);
+        (self.is_reset_due, self.is_broken, self.is_flash_told) = (false, false, false);
         self.refusals.clear();
         self.changes = Vec::new();
         self.missing.begin_session();
