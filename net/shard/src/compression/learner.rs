@@ -189,14 +189,14 @@ impl Learner {
         let (mut state, shares) = (self.state(), self.budget.shares());
         state.reports[shard.index()] = *report;
         let room = Room::new(&self.budget, &shares, &state.reports, shard.index());
-        let (is_on, is_early) = (
+        let (is_on, has_values) = (
             is_allowed && !state.is_off,
-            self.is_early && state.reports.iter().any(|one| one.values > 0),
+            state.reports.iter().any(|one| one.values > 0),
         );
-        state.is_short = is_on && (is_early || room.is_short(state.is_short));
+        state.is_short = is_on && (self.is_early && has_values || room.is_short(state.is_short));
         if !state.is_short {
             (state.plan, state.schedules) = Default::default();
-        } else if room.is_crowded_by_tables(&state.reports) {
+        } else if !has_values || room.is_crowded_by_tables(&state.reports) {
             state.plan = None;
         }
         let mut pressures = [Pressure::None; SHARES_MAX];

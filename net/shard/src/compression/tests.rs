@@ -7,7 +7,7 @@ use fulmar_engine::{Config, Effort, Eviction, Expiry, KeyHasher, Time};
 
 use super::plan::Group;
 use super::{Demand, Learner, Lesson};
-use crate::{Budget, Now, Random, Shard, ShardIndex};
+use crate::{Account, Budget, Charge, Now, Random, Shard, ShardIndex};
 
 struct Rig {
     shard: Shard,
@@ -141,6 +141,21 @@ fn a_lesson_from_before_a_flush_leaves_no_dictionary() {
     lesson.learn();
     assert_eq!(rig.learner.dictionaries_count(), 0);
     assert_eq!((rig.settle(), rig.learner.dictionaries_count()), (1, 1));
+}
+
+#[test]
+fn no_dictionary_outlives_the_last_value_while_memory_is_short() {
+    let mut rig = Rig::new();
+    let mut buffers = Charge::new(Account::Connections, &rig.budget);
+    buffers.set(48 << 20);
+    rig.write("page", 0..100);
+    assert_eq!((rig.settle(), rig.learner.dictionaries_count()), (1, 1));
+    let (cache, now) = (&mut rig.shard.cache, rig.now.time);
+    for number in 0..1_000 {
+        assert!(cache.delete(&cache.key(format!("page:{number}").as_bytes()), now));
+    }
+    cache.tick(now);
+    assert_eq!((rig.settle(), rig.learner.dictionaries_count()), (0, 0));
 }
 
 #[test]
