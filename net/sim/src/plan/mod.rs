@@ -398,6 +398,8 @@ impl Setup {
             + match self.is_memory_full {
                 true if is_restart || self.eviction == Eviction::Never => 5 << 20,
                 true => 6 << 20,
+                // Where items stay, a share without a size takes half of the memory.
+                false if self.has_confirmed_share && !self.eviction.may_lose(false) => 72 << 20,
                 false => 48 << 20,
             }
     }
