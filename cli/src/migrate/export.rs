@@ -239,8 +239,8 @@ fn read_keys(
     progress: &Progress,
     mut take: impl FnMut(&Entry, &[u8]) -> Done,
 ) -> Done {
-    let mut read = |server: &mut Pipeline, keys: &[Vec<u8>]| -> Done<usize> {
-        let values = scan::dump(server, keys, progress)?;
+    let mut read = |server: &mut Pipeline, keys: &[Vec<u8>], are_large| -> Done<usize> {
+        let values = scan::dump_measured(server, keys, &vec![are_large; keys.len()], progress)?;
         (values.iter()).try_for_each(|(entry, payload)| take(entry, payload))?;
         Ok(values.len())
     };
@@ -253,10 +253,10 @@ fn read_keys(
                 false => small.push(key),
             }
         }
-        read(server, &small).map(drop)
+        read(server, &small, false).map(drop)
     })?;
     for (database, key) in large {
-        if !server.select(database)? || read(server, std::slice::from_ref(&key))? == 0 {
+        if !server.select(database)? || read(server, std::slice::from_ref(&key), true)? == 0 {
             progress.leave_out(
                 &key,
                 "they are large keys, which are exported last, and were gone or unreadable by then",

@@ -230,12 +230,23 @@ pub(super) fn dump(
     keys: &[Vec<u8>],
     progress: &Progress,
 ) -> Done<Vec<(Entry, Vec<u8>)>> {
-    // Before DUMP, which may count as a use.
-    let idle_times = idle_times(server, keys, progress)?;
-    let are_apart = match server.may_forward() {
+    let are_large = match server.may_forward() {
         true => are_large(server, keys)?,
         false => vec![false; keys.len()],
     };
+    dump_measured(server, keys, &are_large, progress)
+}
+
+/// The same, where it is known which are large. These are read from their own nodes.
+pub(super) fn dump_measured(
+    server: &mut Pipeline,
+    keys: &[Vec<u8>],
+    are_large: &[bool],
+    progress: &Progress,
+) -> Done<Vec<(Entry, Vec<u8>)>> {
+    // Before DUMP, which may count as a use.
+    let idle_times = idle_times(server, keys, progress)?;
+    let are_apart = Vec::from_iter(are_large.iter().map(|&one| one && server.may_forward()));
     let asked_ms = unix_ms();
     for (key, _) in keys
         .iter()
