@@ -48,7 +48,7 @@ excuses! {
     Overtaken: "internals/cluster.md", "If its client has meanwhile written to the same key, it fails instead";
     LongReceipt: "internals/cluster.md", "its reply is longer than 16 KiB";
     RefusedRepeat: "internals/cluster.md", "may or may not have survived a failover, and its repetition is refused";
-    LateWrite: "reference/differences.md", "Such a write may still be executed after those of its client's next connection.";
+    LateWrite: "reference/differences.md", "Such a write may still be executed later, even after writes that the client sends on its new connection.";
     NoReceipts: "internals/cluster.md", "Below format level 3 there are no receipts";
     BusyScript: "reference/scripts.md", "commands that need its shards get `BUSY`";
     EndedScript: "reference/scripts.md", "A script gets only one second if its server is stopping without a snapshot, or a failover waits for its shards.";
