@@ -74,8 +74,6 @@ pub(crate) struct Replica {
     last_logged: Option<u64>,
     /// About how much followers must be sent for the present command's long values.
     command_bytes: usize,
-    /// Its edits of strings that followers may have on flash, since it became too large to send those whole.
-    unguarded_count: usize,
     /// Where the last large write ends in the log.
     last_large_write: LogOffset,
     has_lost_values: bool,
@@ -122,7 +120,7 @@ impl Replica {
             Change::Boundary => {
                 self.replication.begin_command();
                 (self.command_bytes, self.hints.is_next_building) = (0, false);
-                (self.command_at, self.unguarded_count) = (self.replication.log_head(), 0);
+                self.command_at = self.replication.log_head();
                 self.expect_several_keys(true);
             }
             Change::Range(range) => self.absent_keys.forget_range(range.index()),
@@ -240,7 +238,6 @@ impl Shard {
             absent_keys: absent_keys::AbsentKeys::default(),
             last_logged: None,
             command_bytes: 0,
-            unguarded_count: 0,
             last_large_write: LogOffset(0),
             has_lost_values: false,
         }));

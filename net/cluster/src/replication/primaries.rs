@@ -40,7 +40,7 @@ impl Replication {
             return Verdict::Stale;
         };
         let source = &mut self.sources[position];
-        source.has_flash = store.has_flash() && self.format_level >= FormatLevel::HOLDS;
+        source.has_flash = store.uses_flash() && self.format_level >= FormatLevel::HOLDS;
         let mut is_new = false;
         let verdict = if self.sealed.contains(&header.from.core.node) {
             source.pass_over(header, &mut is_new)

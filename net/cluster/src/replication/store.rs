@@ -107,6 +107,11 @@ pub trait Store {
     /// Visits a key's live item; false if there is none. Does not count as a use.
     fn read(&self, range: Range, key: &[u8], visit: &mut dyn FnMut(ItemView<'_>)) -> bool;
 
+    /// Whether values can go to flash, even if none is there now.
+    fn uses_flash(&self) -> bool {
+        false
+    }
+
     /// Whether values must be [wanted](Self::want) before their parts are read.
     fn has_flash(&self) -> bool {
         false

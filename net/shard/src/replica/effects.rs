@@ -2,7 +2,7 @@
 
 use fulmar_cluster::FormatLevel;
 use fulmar_cluster::replication::HeldBytes;
-use fulmar_cluster::replication::limits::{EFFECT_BYTES_MAX, MISSING_KEYS_MAX};
+use fulmar_cluster::replication::limits::EFFECT_BYTES_MAX;
 use fulmar_engine::{Cache, Key};
 
 use super::Replica;
@@ -18,8 +18,6 @@ const SPILLED_VALUE_FACTOR: usize = 4;
 const SPILLED_LOG_FACTOR: usize = 5;
 /// A command sends whole strings as a precaution only up to this size, which followers can hold back.
 const PRECAUTION_BYTES_MAX: usize = 16 << 20;
-/// After so many more strings it sends whole ones again, since followers can't ask for any number of them.
-const UNGUARDED_KEYS_MAX: usize = MISSING_KEYS_MAX / 8;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Way {
@@ -47,7 +45,11 @@ impl Replica {
         let logged_bytes =
             u64::from(self.is_transaction) * (self.replication.log_head().0 - self.command_at.0);
         let log_bytes = self.replication.log_bytes_max();
-        if self.needs_precaution(key, changed_bytes, cache, now) {
+        // A follower that has yet to answer is probably set up like this node.
+        if (cache.has_flash() || self.replication.has_follower_with_flash())
+            && self.recent_edits.note(key, changed_bytes, cache, now.time)
+            && self.command_bytes < PRECAUTION_BYTES_MAX
+        {
             Way::WholeValue
         } else if changed_bytes <= self.replication.logged_effect_bytes_max()
             && logged_bytes <= (log_bytes / TRANSACTION_LOG_DIVISOR) as u64
@@ -61,26 +63,6 @@ impl Replica {
         } else {
             Way::WholeValue
         }
-    }
-
-    /// Whether to send a whole string because a follower may have it on flash.
-    fn needs_precaution(
-        &mut self,
-        key: &Key<'_>,
-        changed_bytes: usize,
-        cache: &Cache,
-        now: Now,
-    ) -> bool {
-        // A follower that has yet to answer is probably set up like this node.
-        let has_flash = cache.has_flash() || self.replication.has_follower_with_flash();
-        if !(has_flash && self.recent_edits.note(key, changed_bytes, cache, now.time)) {
-            return false;
-        }
-        if self.command_bytes < PRECAUTION_BYTES_MAX {
-            return true;
-        }
-        self.unguarded_count += 1;
-        self.unguarded_count > UNGUARDED_KEYS_MAX
     }
 
     /// Counts the memory of the spilled effects, with so many more bytes if there is room for these.

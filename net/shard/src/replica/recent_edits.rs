@@ -1,7 +1,6 @@
 //! The long strings that were edited so lately that followers still have them in memory.
 //!
 //! A string loses its stamp on flash. An effect then does not fit, and the value comes only after the rest of its transaction.
-//! A follower also waits for only so many values, and drops the keys of further ones.
 
 use fulmar_engine::limits::FLASH_VALUE_BYTES;
 use fulmar_engine::{Cache, Key, Time};

@@ -214,6 +214,10 @@ impl Store for ShardStore<'_> {
         true
     }
 
+    fn uses_flash(&self) -> bool {
+        self.cache.has_flash()
+    }
+
     fn has_flash(&self) -> bool {
         self.cache.flash_stats().items > 0
     }

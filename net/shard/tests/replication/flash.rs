@@ -98,48 +98,41 @@ fn a_follower_gets_each_change_of_a_long_string_on_its_flash_at_once() {
     }
 }
 
-/// The follower has more long strings on flash than it can ask for.
-fn with_many_cold_strings(count: usize) -> (World, Vec<String>) {
-    let (mut world, flash) = with_flash(1);
-    let keys = Vec::from_iter((0..count).map(|number| format!("{{a}}{number}")));
+#[test]
+fn a_follower_keeps_more_edited_strings_on_its_flash_than_it_can_ask_for_at_once() {
+    let mut world = pair(ROOMY);
+    let keys = Vec::from_iter((0..3 * MISSING_KEYS_MAX).map(|number| format!("{{a}}{number}")));
     for key in &keys {
         world.run(0, &[b"SET", key.as_bytes(), &[b'c'; 5_000]]);
     }
     world.settle();
-    demote_all(&mut world, 1, &keys, &flash);
-    (world, keys)
-}
-
-#[test]
-fn a_follower_keeps_all_strings_on_its_flash_whose_ttls_change_at_once() {
-    for has_primary_flash in [false, true] {
-        let (mut world, keys) = with_many_cold_strings(MISSING_KEYS_MAX + 9);
-        if has_primary_flash {
-            add_flash(&mut world, 0);
-        }
-        for key in &keys {
-            world.run(0, &[b"EXPIRE", key.as_bytes(), b"999"]);
-        }
-        settle_with_late_replies(&mut world);
-        world.assert_copies_equal(0);
+    // The primary has not heard of this flash, as after the follower's restart.
+    let flash = add_flash(&mut world, 1);
+    for some in keys.chunks(100) {
+        demote_all(&mut world, 1, some, &flash);
     }
-}
-
-#[test]
-fn a_follower_keeps_all_strings_on_its_flash_that_a_large_transaction_edits() {
-    let (mut world, keys) = with_many_cold_strings(3_400 + MISSING_KEYS_MAX);
-    let commands = Vec::from_iter(keys.iter().map(|key| format!("APPEND {key} more")));
-    world.run_all(0, &commands);
-    settle_with_late_replies(&mut world);
-    world.assert_copies_equal(0);
-}
-
-/// The follower gets all that the window allows before the primary hears from it.
-fn settle_with_late_replies(world: &mut World) {
+    for key in &keys {
+        world.run(0, &[b"EXPIRE", key.as_bytes(), b"999"]);
+    }
     let (from, to) = (core(1), core(2));
     while world.send_batch(from, to) {
         let batch = world.pipe(from, to).batches.pop_front();
         world.deliver_batch(&batch.expect("it was sent"));
     }
     world.settle();
+    world.assert_copies_equal(0);
+}
+
+#[test]
+fn a_transaction_brings_its_strings_along_if_only_the_follower_has_flash() {
+    let (mut world, flash) = with_flash(1);
+    set_both(&mut world, &[b'c'; 5_000]);
+    world.settle();
+    demote(&mut world, 1, &flash);
+    world.run_all(
+        0,
+        &["cold", "warm"].map(|key| format!("APPEND {{a}}{key} more")),
+    );
+    assert!(pass_one(&mut world));
+    assert_eq!(world.value(1, COLD).map(|value| value.len()), Some(5_004));
 }

@@ -371,7 +371,7 @@ impl Source {
         let is_awaited = match context.store.may_evict(range, key, ttl_ms) {
             // It has room for the value, which has only lost its stamp on flash.
             true if head.is_some() && !fits => {
-                self.missing.want_now(range, entry.term, key, context.now)
+                self.missing.renew(range, entry.term, key, context.now)
             }
             true => self.missing.want(range, entry.term, key, context.now),
             false => self.missing.insist(range, entry.term, key, context.now),

@@ -4,14 +4,16 @@
 //! position waits, so WAIT confirms no write that the follower lacks. A follower that loses a value again and again has
 //! no room for it. It asks less and less often, and meanwhile the key counts as evicted.
 //!
+//! A value on flash only lacks its stamp. The follower keeps it, and asks for it however many others it is waiting for.
+//!
 //! A value that had no room and may not be evicted is missing too, whatever its size. The position waits until it is
 //! stored, however long that takes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::replication::limits::{
     ASKED_BYTES_MAX, MISSING_CHECKED_MS, MISSING_KEYS_MAX, MISSING_RETRY_MS, MISSING_RETRY_MS_MAX,
-    STALL_MS,
+    QUEUED_BYTES_MAX, STALL_MS,
 };
 use crate::replication::{Control, ControlSink};
 use crate::{Range, RangeSet, Term, Time};
@@ -21,9 +23,19 @@ use crate::{Range, RangeSet, Term, Time};
 pub(super) struct MissingKeys {
     awaited: BTreeMap<Box<[u8]>, Missing>,
     arrived: BTreeMap<Box<[u8]>, Missing>,
+    /// Those that are next to be awaited, and their memory.
+    queued: BTreeSet<Queued>,
+    queued_bytes: usize,
     /// Ranges that have lost more values than `awaited` had room for. Only a new session brings these back.
     overflowed: RangeSet,
     checked: Time,
+}
+
+type Queued = (Range, Term, Box<[u8]>);
+
+/// With its part of the set's nodes.
+fn bytes_of((.., key): &Queued) -> usize {
+    2 * size_of::<Queued>() + key.len()
 }
 
 #[derive(Clone, Copy)]
@@ -81,7 +93,7 @@ impl MissingKeys {
     }
 
     /// The same however often it was requested before.
-    pub(super) fn want_now(&mut self, range: Range, term: Term, key: &[u8], now: Time) -> bool {
+    fn want_now(&mut self, range: Range, term: Term, key: &[u8], now: Time) -> bool {
         self.arrived.remove(key);
         self.want(range, term, key, now)
     }
@@ -93,6 +105,19 @@ impl MissingKeys {
             self.overflowed.insert(range);
         }
         is_awaited
+    }
+
+    /// The same for a value that the follower has in an older state. It waits its turn if too many are awaited.
+    pub(super) fn renew(&mut self, range: Range, term: Term, key: &[u8], now: Time) -> bool {
+        if self.queued_bytes >= QUEUED_BYTES_MAX {
+            return self.insist(range, term, key, now);
+        }
+        if !self.want_now(range, term, key, now) {
+            let queued = (range, term, key.into());
+            let bytes = bytes_of(&queued);
+            self.queued_bytes += bytes * usize::from(self.queued.insert(queued));
+        }
+        true
     }
 
     /// There was no room for such a value.
@@ -110,12 +135,12 @@ impl MissingKeys {
     }
 
     pub(super) fn awaits_any(&self) -> bool {
-        !self.awaited.is_empty() || !self.overflowed.is_empty()
+        !(self.awaited.is_empty() && self.queued.is_empty() && self.overflowed.is_empty())
     }
 
     /// Whether there is room again for values that were lost without a record.
     pub(super) fn needs_session(&self) -> bool {
-        self.awaited.is_empty() && !self.overflowed.is_empty()
+        self.awaited.is_empty() && self.queued.is_empty() && !self.overflowed.is_empty()
     }
 
     /// The key's whole value has arrived, or the fact that it has none.
@@ -137,6 +162,16 @@ impl MissingKeys {
         if let Some(missing) = self.arrived.get_mut(key) {
             (missing.is_wanted, missing.is_lost, missing.since) = (false, false, now);
         }
+        self.await_queued(now);
+    }
+
+    fn await_queued(&mut self, now: Time) {
+        while self.awaited.len() < MISSING_KEYS_MAX
+            && let Some(queued) = self.queued.pop_first()
+        {
+            self.queued_bytes -= bytes_of(&queued);
+            self.want_now(queued.0, queued.1, &queued.2, now);
+        }
     }
 
     /// Whether the position of `range` waits for a value.
@@ -145,11 +180,14 @@ impl MissingKeys {
         let mut all = self.awaited.values();
         self.overflowed.contains(range)
             || all.any(|missing| (missing.range, missing.term) == (range, term))
+            || (self.queued.range((range, term, Box::default())..).next())
+                .is_some_and(|next| (next.0, next.1) == (range, term))
     }
 
     /// A new session sends the effects again that positions were waiting for.
     pub(super) fn begin_session(&mut self) {
         self.awaited.clear();
+        (self.queued, self.queued_bytes) = Default::default();
         self.overflowed = RangeSet::EMPTY;
     }
 
@@ -172,6 +210,9 @@ impl MissingKeys {
             }
             is_followed(missing.range, missing.term)
         });
+        self.queued.retain(|one| is_followed(one.0, one.1));
+        self.queued_bytes = self.queued.iter().map(bytes_of).sum();
+        self.await_queued(now);
         self.arrived.retain(|key, missing| {
             let is_due = missing.is_wanted
                 && missing.has_waited(now)
