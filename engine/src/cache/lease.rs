@@ -202,6 +202,12 @@ impl Cache {
         })
     }
 
+    /// Whether a key's memory would stay in use after its deletion.
+    pub fn is_leased(&self, key: &Key<'_>) -> bool {
+        self.find(key)
+            .is_some_and(|handle| self.slab.meta(handle).has(Meta::LEASED))
+    }
+
     /// The whole value of a lease, even if its key has another one by now.
     pub fn leased_value(&self, lease: &Lease) -> ItemValue<'_> {
         self.item(lease.handle).value()

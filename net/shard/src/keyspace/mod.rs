@@ -283,6 +283,7 @@ impl<'s> Keyspace<'s> {
         let kind = item.collection().map(|collection| collection.kind());
         let share = shard.cache.shares().of_key(database, to);
         let stays_in_share = left.is_some() && shard.cache.share_of(&key) == share;
+        let is_leased = shard.cache.is_leased(&key);
         let is_entering =
             left.is_some() && !stays_in_share && !shard.consumers.copy_sources.contains(&key);
         let entering_bytes = is_entering
@@ -310,9 +311,11 @@ impl<'s> Keyspace<'s> {
                 let mut source = self.entry(from);
                 let _charge = source.reserve_copies(1)?;
                 let value = source.peek_string()?.expect("the key is live");
-                // A compressed value frees less than it takes again.
-                let frees_as_much =
-                    stays_in_share && value.saved_bytes() == 0 && !value.is_on_flash();
+                // A compressed value frees less than it takes again, and a leased one nothing.
+                let frees_as_much = stays_in_share
+                    && !is_leased
+                    && value.saved_bytes() == 0
+                    && !value.is_on_flash();
                 let writes = if frees_as_much {
                     Writes::Moving(2 * value.len())
                 } else {
