@@ -9,7 +9,7 @@ use fulmar_cluster::Slot;
 use redis::Value;
 
 use super::PATIENCE;
-use super::pipeline::{Pipeline, error_in, is_passing_or_unknown};
+use super::pipeline::{Pipeline, error_in};
 use super::sources::owner_of;
 use crate::node::Node;
 
@@ -38,7 +38,7 @@ impl Owners {
             .clone();
         let mut owner = Pipeline::to_source(self.connect(first, &address)?).ok()?;
         owner.select(database).ok().filter(|&has_it| has_it)?;
-        let reply = owner.call(&[b"DUMP", key], is_passing_or_unknown).ok()?;
+        let reply = owner.dump_here(key).ok()?;
         error_in(&reply).is_none().then_some(reply)
     }
 

@@ -3,6 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use fulmar_commands::rdb;
 use redis::{FromRedisValue, Value};
 
 use super::owners::Owners;
@@ -172,12 +173,40 @@ impl Pipeline {
         self.owners.is_some()
     }
 
-    /// DUMP at the key's primary if that can be done, and else here. No reply may be outstanding.
-    pub(super) fn dump_at_owner(&mut self, key: &[u8]) -> Done<Value> {
+    /// DUMP of a large key of Fulmar: at its primary if that can be done, and else here. No reply may be outstanding.
+    pub(super) fn dump_large(&mut self, key: &[u8]) -> Done<Value> {
         let at_owner = (self.owners.as_mut())
             .and_then(|owners| owners.dump(&mut self.node, self.database, key));
         self.node.set_wait(REPLY_MAX)?;
-        at_owner.map_or_else(|| self.call(&[b"DUMP", key], is_passing_or_unknown), Ok)
+        at_owner.map_or_else(|| self.dump_here(key), Ok)
+    }
+
+    /// The same at this node.
+    pub(super) fn dump_here(&mut self, key: &[u8]) -> Done<Value> {
+        match self.dump_string_in_parts(key)? {
+            Some(payload) => Ok(Value::BulkString(payload)),
+            None => self.call(&[b"DUMP", key], is_passing_or_unknown),
+        }
+    }
+
+    /// An edit during a DUMP would copy the string. `None` if the key has no string, or if the server is too old or refuses.
+    fn dump_string_in_parts(&mut self, key: &[u8]) -> Done<Option<Vec<u8>>> {
+        let kind = String::from_redis_value(self.call(&[b"TYPE", key], is_passing_or_unknown)?);
+        let (mut payload, mut cursor) = (Vec::new(), 0);
+        while kind.as_ref().is_ok_and(|kind| kind == "string") {
+            let text = cursor.to_string();
+            let reply = self.call(&[b"CLUSTER", b"DUMPPART", key, text.as_bytes()], |_| false)?;
+            let Ok((next, part)) = <(i64, Vec<u8>)>::from_redis_value(reply) else {
+                break;
+            };
+            payload.extend(part);
+            if next == 0 {
+                rdb::seal_joined(&mut payload);
+                return Ok(rdb::is_string(&payload).then_some(payload));
+            }
+            cursor = next;
+        }
+        Ok(None)
     }
 
     pub(super) fn database(&self) -> u64 {

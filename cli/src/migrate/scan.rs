@@ -230,14 +230,14 @@ pub(super) fn dump(
     keys: &[Vec<u8>],
     progress: &Progress,
 ) -> Done<Vec<(Entry, Vec<u8>)>> {
-    let are_large = match server.may_forward() {
+    let are_large = match server.is_fulmar {
         true => are_large(server, keys)?,
         false => vec![false; keys.len()],
     };
     dump_measured(server, keys, &are_large, progress)
 }
 
-/// The same, where it is known which are large. These are read from their own nodes.
+/// The same, where it is known which are large. These are read one by one.
 pub(super) fn dump_measured(
     server: &mut Pipeline,
     keys: &[Vec<u8>],
@@ -246,7 +246,7 @@ pub(super) fn dump_measured(
 ) -> Done<Vec<(Entry, Vec<u8>)>> {
     // Before DUMP, which may count as a use.
     let idle_times = idle_times(server, keys, progress)?;
-    let are_apart = Vec::from_iter(are_large.iter().map(|&one| one && server.may_forward()));
+    let are_apart = Vec::from_iter(are_large.iter().map(|&one| one && server.is_fulmar));
     let asked_ms = unix_ms();
     for (key, _) in keys
         .iter()
@@ -267,7 +267,7 @@ pub(super) fn dump_measured(
         let (both, asked_ms) = match batched {
             Some(both) => (both, asked_ms),
             None => {
-                let payload = server.dump_at_owner(key)?;
+                let payload = server.dump_large(key)?;
                 let ttl = server.call(&[b"PTTL", key], is_passing_or_unknown)?;
                 ([ttl, payload], unix_ms())
             }

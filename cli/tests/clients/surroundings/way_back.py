@@ -1,6 +1,7 @@
 """`fulmar export --to` and `redis-cli --rdb`. VALKEY names the server to go back to."""
 
 import os
+import pathlib
 import signal
 import socket
 import subprocess
@@ -174,20 +175,36 @@ def redis_cli_backs_up_the_large_keys_of_a_full_server(context):
             require_loadable(context, server.port, folder)
 
 
+def fill_beside_bitmap(link):
+    """Fills 64 MiB. Returns the value of the key `bits`, and the number of keys."""
+    link.ok("SET", "bits", value := os.urandom(30_000_000))
+    for first in range(0, 8_000, 100):
+        send_all(link, [*(("SET", number, os.urandom(4_000)) for number in range(first, first + 100)), ("TOUCH", "bits")])
+    send_all(link, [("DEL", number) for number in range(7_900, 8_000)])
+    return value, link.ok("DBSIZE")
+
+
 @check(timeout=60, **ONCE)
 def an_edit_during_a_backup_evicts_nothing(context):
     with context.serve(max_memory="64MiB") as server, Connection(server.port, 60) as link:
-        link.ok("SET", "bits", value := os.urandom(30_000_000))
-        for first in range(0, 8_000, 100):
-            send_all(link, [*(("SET", number, os.urandom(4_000)) for number in range(first, first + 100)), ("TOUCH", "bits")])
-        send_all(link, [("DEL", number) for number in range(7_900, 8_000)])
-        count, payload = link.ok("DBSIZE"), b""
+        (value, count), payload = fill_beside_bitmap(link), b""
         with subprocess.Popen(["redis-cli", "-p", str(server.port), "--rdb", "-"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as backup:
             while part := backup.stdout.read(1_000_000):
                 payload += part
                 if value[:99] in payload:
                     send_all(link, [("SETRANGE", "bits", len(value) - 3, "new"), ("APPEND", "bits", "more"), ("EXPIRE", "bits", 999)])
         equal((backup.returncode, link.ok("DBSIZE"), value in payload), (0, count, True), "the exit code, the keys, and the string as it was")
+
+
+@check(timeout=60, **ONCE)
+def an_edit_during_an_export_evicts_nothing(context):
+    with context.serve(max_memory="64MiB") as server, Connection(server.port, 60) as link:
+        value, count = fill_beside_bitmap(link)
+        file = pathlib.Path(tempfile.mkdtemp(), "dump.rdb")
+        with subprocess.Popen([context.server, "export", file, "--node", f"127.0.0.1:{server.port}"], stdout=subprocess.DEVNULL) as export:
+            while export.poll() is None:
+                link.ok("SETRANGE", "bits", len(value) - 3, value[-3:])
+        equal((export.returncode, link.ok("DBSIZE"), value in file.read_bytes()), (0, count, True), "the exit code, the keys, and the string")
 
 
 @check(timeout=60, **ONCE)

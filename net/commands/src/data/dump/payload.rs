@@ -87,7 +87,12 @@ pub(super) fn seal<'a>(parts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     seal_digest(checksum)
 }
 
-/// The same, from the checksum of the parts.
+/// Appends them to the joined parts of a payload.
+pub fn seal_joined(payload: &mut Vec<u8>) {
+    payload.extend(seal([&payload[..]].into_iter()));
+}
+
+/// The version and the checksum, from the checksum of the parts.
 pub(super) fn seal_digest(mut checksum: Digest<'static, u64, Table<16>>) -> Vec<u8> {
     checksum.update(&VERSION.to_le_bytes());
     [

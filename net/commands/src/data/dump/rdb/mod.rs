@@ -18,6 +18,7 @@ pub use self::commands::{as_commands, needs_commands};
 pub use self::reader::{read, read_libraries, read_payload};
 pub use self::values::{is_stream, is_string, is_timed_hash};
 pub use self::writer::{Dialect, Writer, Written};
+pub use super::payload::seal_joined;
 
 const IDLE_TIME: u8 = 248;
 const DEADLINE_MS: u8 = 252;
