@@ -67,6 +67,8 @@ pub struct Shard {
     pub(crate) memcached_counts: MemcachedCounts,
     pub(crate) expired_fields: u64,
     pub(crate) changes_count: u64,
+    /// A flush has emptied it since its core last looked.
+    pub was_emptied: bool,
     pub(crate) swaps_count: u32,
     /// When the pause began.
     writes_paused_since: Time,
@@ -140,6 +142,7 @@ impl Shard {
             memcached_counts: MemcachedCounts::default(),
             expired_fields: 0,
             changes_count: 0,
+            was_emptied: false,
             swaps_count: 0,
             writes_paused_since: Time(0),
             index,

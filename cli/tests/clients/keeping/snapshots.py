@@ -307,6 +307,17 @@ def protected_keys_load_at_any_age(context):
         require(count or old in [file.read_bytes() for file in folder.iterdir()], "the unused file is overwritten")
 
 
+@check(timeout=30, **ONCE)
+def a_crash_does_not_undo_a_flush(context):
+    options = {"snapshot_dir": tempfile.mkdtemp(), "snapshot_every": 900}
+    with crashing(context, **options) as server, loaded(server.port) as link:
+        for command in ("SET", "key", 1), ("SAVE",), ("FLUSHALL",):
+            link.ok(*command)
+        wait_until(lambda: b"rdb_saves:1\r" not in link.ok("INFO", "persistence"), 10, "it saves")
+    with crashing(context, **options) as server, loaded(server.port) as link:
+        equal(link.ok("DBSIZE"), 0, "the keys after a crash")
+
+
 @check(timeout=60, **ONCE)
 def an_unchanged_server_writes_none_and_its_last_stays_young(context):
     options = {"snapshot_dir": tempfile.mkdtemp(), "snapshot_every": 1, "snapshot_max_age": 4}

@@ -85,6 +85,9 @@ impl<'n> Dispatcher<'n> {
         self.pace_syncs(shard);
         shard.tick(now);
         self.tick_leases(shard);
+        if std::mem::take(&mut shard.was_emptied) {
+            self.process.snapshots.note_flush();
+        }
         if shard.cache().may_have_large_tree() {
             self.process.note_large_collections();
         }

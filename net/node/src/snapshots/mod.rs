@@ -93,6 +93,8 @@ pub(crate) struct State {
     every: Option<Duration>,
     /// When the node last changed its ranges, if its file lacks some of them.
     moved_at: Option<Time>,
+    /// The file may have keys that were flushed.
+    was_flushed: bool,
     unchanged: Option<unchanged::Unchanged>,
     pub(super) last: Last,
     /// All other members stop as well.
@@ -174,6 +176,7 @@ impl Snapshots {
                 stalled: None,
                 is_wanted: false,
                 moved_at: None,
+                was_flushed: false,
                 unchanged: None,
                 every: config.as_ref().and_then(|config| config.every),
                 last: match config {
@@ -262,7 +265,8 @@ impl Snapshots {
             .moved_at
             .take_if(|at| is_idle && now.time.0 >= at.0 + MOVES_PAUSE_MS)
             .is_some();
-        if state.has_renewal_failed() || has_moved && state.every.is_some() {
+        let was_flushed = is_idle && std::mem::take(&mut state.was_flushed);
+        if state.has_renewal_failed() || (has_moved || was_flushed) && state.every.is_some() {
             self.want(&mut state);
         } else if is_idle
             && !state.is_wanted
@@ -288,6 +292,11 @@ impl Snapshots {
             .iter()
             .any(|range| !state.saved_ranges.contains(range))
             .then(|| state.moved_at.filter(|_| has_only_copies).unwrap_or(now));
+    }
+
+    /// Brings the next regular snapshot forward, so that a crash does not undo a flush.
+    pub(crate) fn note_flush(&self) {
+        lock(&self.state).was_flushed = true;
     }
 
     /// The seconds between snapshots; 0: there are no regular ones.

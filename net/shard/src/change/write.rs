@@ -327,6 +327,7 @@ impl Shard {
             None => self.cache.flush(),
         }
         if self.cache.is_empty() {
+            self.was_emptied = true;
             self.survey.reset(true);
             self.forget_dictionaries();
         }
