@@ -79,6 +79,8 @@ pub enum RequestError {
     Ttl { seconds_max: u32 },
     #[error("stale-while-revalidate, lock and wait must be from 0 to 4294967 seconds")]
     Span,
+    #[error("a value can't be written in parts; send all of it, without Content-Range")]
+    PartialValue,
     #[error("the key is empty")]
     KeyEmpty,
     #[error("the key is too long")]
@@ -118,6 +120,7 @@ impl RequestError {
             | Self::Query
             | Self::Ttl { .. }
             | Self::Span
+            | Self::PartialValue
             | Self::KeyEmpty
             | Self::UnexpectedBody
             | Self::Body(_) => Status::BadRequest,

@@ -36,6 +36,7 @@ pub(super) fn is_option(name: &str) -> bool {
         "cache-control",
         "if-match",
         "if-none-match",
+        "content-range",
     ]
     .iter()
     .any(|one| name.eq_ignore_ascii_case(one))
@@ -56,6 +57,9 @@ impl Options {
                     self.is_raw = quality(value, OCTET_STREAM) > quality(value, JSON);
                 }
                 Method::Set if is("ttl") => self.set_ttl(value)?,
+                Method::Set if is("content-range") && !is_whole_range(value) => {
+                    return Err(RequestError::PartialValue);
+                }
                 Method::Get | Method::Set if is("cache-control") => {
                     self.read_cache_control(value)?;
                 }
@@ -164,6 +168,19 @@ impl Options {
                 .collect::<Vec<_>>(),
         )
     }
+}
+
+/// Whether a Content-Range is like `bytes 0-9/10`.
+fn is_whole_range(range: &[u8]) -> bool {
+    let numbers = || {
+        let (last, len) = str::from_utf8(range)
+            .ok()?
+            .trim()
+            .strip_prefix("bytes 0-")?
+            .split_once('/')?;
+        Some((last.parse::<u64>().ok()?, len.parse::<u64>().ok()?))
+    };
+    numbers().is_some_and(|(last, len)| last.checked_add(1) == Some(len))
 }
 
 fn elements(list: &[u8]) -> impl Iterator<Item = &[u8]> {

@@ -312,6 +312,20 @@ fn bad_bodies_are_refused_and_the_connection_stays() {
 }
 
 #[test]
+fn a_part_of_a_value_is_refused() {
+    for (range, expected) in [
+        ("1-1/2", refuse(400)),
+        ("0-0/2", refuse(400)),
+        ("0-0/1", set("k", "v", None)),
+    ] {
+        let input = format!(
+            "PUT /k HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/octet-stream\r\nContent-Range: bytes {range}\r\nContent-Length: 1\r\n\r\nv"
+        );
+        assert_eq!(decode(input.as_bytes()), [expected], "{range}");
+    }
+}
+
+#[test]
 fn messages_repeat_no_long_input() {
     for body in [
         format!(r#"{{"value":"v","ttl":"{}"}}"#, "x".repeat(10_000)),
