@@ -50,6 +50,7 @@ def all_parameters(context: Context) -> None:
             expected = {
                 "aclfile": "", "appendonly": "no", "bind": "127.0.0.1", "busy-reply-threshold": "5000",
                 "compression": "auto", "compression-exempt": "", "availability-zone": "", "replica-read-only": "yes", "slave-read-only": "yes",
+                "stop-writes-on-bgsave-error": "no", "tcp-keepalive": "300",
                 "client-output-buffer-limit": f"normal {7 << 20} 0 0 pubsub 33554432 8388608 60",
                 "cluster-enabled": "no", "databases": "5", "dbfilename": "cache.snapshot", "dir": "", "latency-monitor-threshold": "0", "loglevel": "notice",
                 "lua-time-limit": "5000", "script-time-limit": "30000",

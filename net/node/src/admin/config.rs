@@ -67,6 +67,8 @@ enum Parameter {
     ScriptTimeLimit,
     SlowlogLogSlowerThan,
     SlowlogMaxLen,
+    StopWritesOnBgsaveError,
+    TcpKeepalive,
     Timeout,
     TlsAuthClients,
     TlsAuthClientsUser,
@@ -84,7 +86,7 @@ enum Parameter {
 }
 
 /// All parameters, sorted by name.
-const PARAMETERS: [(&str, Parameter); 41] = [
+const PARAMETERS: [(&str, Parameter); 43] = [
     ("aclfile", Parameter::Aclfile),
     ("appendonly", Parameter::Appendonly),
     ("availability-zone", Parameter::AvailabilityZone),
@@ -121,6 +123,11 @@ const PARAMETERS: [(&str, Parameter); 41] = [
     ("slave-read-only", Parameter::ReplicaReadOnly),
     ("slowlog-log-slower-than", Parameter::SlowlogLogSlowerThan),
     ("slowlog-max-len", Parameter::SlowlogMaxLen),
+    (
+        "stop-writes-on-bgsave-error",
+        Parameter::StopWritesOnBgsaveError,
+    ),
+    ("tcp-keepalive", Parameter::TcpKeepalive),
     ("timeout", Parameter::Timeout),
     ("tls-auth-clients", Parameter::TlsAuthClients),
     ("tls-auth-clients-user", Parameter::TlsAuthClientsUser),
@@ -179,7 +186,8 @@ impl Parameter {
     fn value(self, config: &NodeConfig) -> String {
         match self {
             Self::ClusterEnabled if config.databases.is_spread => "yes".into(),
-            Self::Appendonly | Self::ClusterEnabled => "no".into(),
+            Self::Appendonly | Self::ClusterEnabled | Self::StopWritesOnBgsaveError => "no".into(),
+            Self::TcpKeepalive => "300".into(),
             Self::Unneeded(index) => config
                 .unneeded
                 .get(&unneeded::kept_name(index))
