@@ -243,4 +243,5 @@ def a_script_with_allow_oom_writes_when_full(context):
     with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
         pad(link, "", range(2_400))
         require(any(has_error(link.call("EVAL", body, 1, number)) for number in range(500)), "it is never full")
+        require(any(has_error(link.call("EVAL", f"#!lua\n{body} -- allow-oom", 1, f"other:{number}")) for number in range(9)), "a comment counts as the flag")
         link.ok("EVAL", f"#!lua flags=allow-oom\n{body}", 1, "key")

@@ -155,8 +155,10 @@ impl ScriptMemory {
 
 /// Whether a script, or some function of a library, has the flag `allow-oom`.
 fn allows_oom(text: &[u8]) -> bool {
-    const FLAG: &[u8] = b"allow-oom";
-    text.starts_with(b"#!") && text.windows(FLAG.len()).any(|word| word == FLAG)
+    let has = |text: &[u8], word: &[u8]| text.windows(word.len()).any(|one| one == word);
+    let first_line = text.split(|&byte| byte == b'\n').next().unwrap_or_default();
+    let is_library = has(first_line, b"name=");
+    text.starts_with(b"#!") && has(if is_library { text } else { first_line }, b"allow-oom")
 }
 
 /// Whether a string in a script's text is the name of a command that may need memory.
