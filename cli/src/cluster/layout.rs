@@ -48,10 +48,10 @@ pub(super) fn run(mut node: Node, layout: Layout, waits: bool) -> Result<Ending,
     }
 }
 
-/// Any member may come to hold all keys, so the smallest counts.
+/// Any member that holds keys may come to hold all, so the smallest counts.
 fn why_too_large(node: &Node, status: &Status) -> Result<Option<String>, NodeError> {
     let (mut bytes, mut rooms) = (0, Vec::new());
-    for member in &status.members {
+    for member in status.members.iter().filter(|one| !one.is_vote_only()) {
         let mut node = node.another(&member.address())?;
         let info: String = node.query(&["INFO", "memory"], REPLY_MAX)?;
         let number = |name| {

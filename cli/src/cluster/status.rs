@@ -132,11 +132,15 @@ impl Member {
         address(&self.host, self.replica_port)
     }
 
+    pub(super) fn is_vote_only(&self) -> bool {
+        self.memory_mib == Some(0)
+    }
+
     fn state(&self) -> &'static str {
         match (self.heard, self.ready) {
             (false, _) => "silent",
             (true, false) => "filling",
-            (true, true) if self.memory_mib == Some(0) => "votes",
+            (true, true) if self.is_vote_only() => "votes",
             (true, true) => "ready",
         }
     }

@@ -3,6 +3,7 @@
 import concurrent.futures
 import contextlib
 import itertools
+import os
 import random
 import threading
 import time
@@ -221,3 +222,15 @@ def no_key_is_stranded_by_a_change(context):
         for layout in ("spread", "whole"):
             cluster.operator("layout", layout, timeout=60)
         wait_until(lambda: link.call("MOVE", "key", 1) == 1, 5, "the databases are open again")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_node_that_only_votes_needs_no_room_for_the_keys(context):
+    with Cluster(context, 3, start=False, layout="spread") as cluster:
+        cluster.nodes[2].flags.update(max_memory="16MiB", vote_only=True)
+        for node in cluster.nodes:
+            node.start()
+        cluster.wait_ready(owners=2)
+        for number in range(200):
+            cluster.nodes[0].call("SET", number, os.urandom(100_000))
+        cluster.operator("layout", "whole", timeout=40)
