@@ -92,7 +92,13 @@ async fn stop_all(client: &mut Client) -> Option<()> {
     for _ in 0..if is_cluster { ROUNDS_MAX } else { 0 } {
         let mut is_quiet = true;
         for connection in &mut connections {
-            is_quiet &= connection.call(command!["CLUSTER", "FREEZE"]).await? == Reply::Integer(0);
+            let mut reply = connection.call(command!["CLUSTER", "FREEZE"]).await?;
+            // `fulmar cluster stop` would stop nothing, and its operator would try again.
+            while matches!(&reply, Reply::Error(text) if text.starts_with("BUSY")) {
+                client.sleep(20 * MS).await;
+                reply = connection.call(command!["CLUSTER", "FREEZE"]).await?;
+            }
+            is_quiet &= reply == Reply::Integer(0);
         }
         quiet_count = if is_quiet { quiet_count + 1 } else { 0 };
         if quiet_count == 2 {
