@@ -1033,7 +1033,7 @@ mod tests {
         assert_eq!(result, Err(ReplicationError::OutOfRange));
         for bytes in [
             &[0u8][..],
-            &[super::SYNC_RATE + 1],
+            &[super::HAS_FLASH + 1],
             &[1, 255, 255],
             &[4 + 1, 255, 255],
         ] {
