@@ -1,5 +1,6 @@
 """Values on flash outlast a restart, and reach replicas, new nodes and exports."""
 
+import os
 import pathlib
 import shutil
 import subprocess
@@ -143,6 +144,29 @@ def nodes_of_the_layout_whole(context):
 
 
 @check(timeout=150, **ONCE)
+def a_returning_replica_keeps_the_strings_that_were_edited_meanwhile(context):
+    with flash_flags() as flags, Cluster(context, 3, start=False, layout="whole", max_memory="128MiB") as cluster:
+        primary, replica, voter = cluster.nodes
+        replica.flags.update(flags, snapshot_dir=flags["flash_dir"], max_memory="24MiB", shards=1)
+        voter.flags["vote_only"] = True
+        for node in cluster.nodes:
+            node.start()
+        cluster.wait_ready(owners=1)
+        with primary.connect(60) as link:
+            send_all(link, [*(("SET", number, os.urandom(5_000)) for number in range(7_000)), ("WAIT", 1, 30_000)])
+            replica.terminate()
+            send_all(link, [*(("APPEND", number, "x") for number in range(7_000)), *(("RENAME", number, -number) for number in range(1, 7_000, 3))])
+            replica.start()
+            cluster.wait_ready(90, owners=1)
+            require(link.ok("APPEND", 0, "") and link.ok("WAIT", 1, 30_000) == 1, "the replica does not catch up")
+        primary.kill()
+        wait_until(lambda: cluster.owners() == [replica], 30, "the replica takes over", 0.1)
+        with replica.connect(60) as link:
+            lengths = [link.ok("STRLEN", -number if number % 3 == 1 else number) for number in range(7_000)]
+        require(set(lengths) == {5_001}, f"{7_000 - lengths.count(5_001)} strings are missing or old")
+
+
+@check(timeout=120, **ONCE)
 def a_node_that_has_lost_its_file_is_filled_again(context):
     with flash_flags() as flags, Cluster(context, 2, start=False, max_memory="256MiB") as cluster:
         other, node = cluster.nodes

@@ -145,6 +145,9 @@ pub trait Store {
         true
     }
 
+    /// So many of those bytes are about to be applied, so that their items can have the memory.
+    fn free_held_bytes(&mut self, _bytes: usize) {}
+
     /// The head of a key's live item.
     fn head(&self, range: Range, key: &[u8]) -> Option<ItemHead> {
         let mut head = None;

@@ -6,6 +6,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_cluster::ShardIndex;
+use fulmar_cluster::replication::limits::BATCH_BYTES_MAX;
 use fulmar_engine::Time;
 use fulmar_shard::{Account, Charge, ClientCharge, OVERDRAFT_BYTES_MAX, Shortage};
 
@@ -161,6 +162,16 @@ impl<'n> Memory<'n> {
         if !std::mem::replace(&mut self.holds_writers, holds) && holds {
             (self.must_limit_input, self.is_short) = (true, true);
         }
+    }
+
+    /// Whether values have yet to go to flash for the buffers, such as those of held changes. If so, this core sees to it.
+    pub(super) fn owes_room_to_flash(&mut self) -> bool {
+        let budget = &self.process.budget;
+        let owes = self.process.flash.is_some()
+            && budget.overdraft_bytes() > BATCH_BYTES_MAX
+            && budget.can_cover_buffers();
+        self.is_short |= owes;
+        owes
     }
 
     /// Whether the core must not sleep.

@@ -207,8 +207,8 @@ impl Dispatcher<'_> {
         shard: &mut Shard,
         waiting: ConnectionId,
     ) -> bool {
-        let waits =
-            shard.prepare_write(None, bytes, self.now()) > Lag::None && late_ms < LATE_MS_MAX;
+        let lags = shard.prepare_write(None, bytes, self.now()) > Lag::None;
+        let waits = (lags || self.memory.owes_room_to_flash()) && late_ms < LATE_MS_MAX;
         if waits {
             self.wait(Wake::Disk, waiting);
         }

@@ -32,6 +32,13 @@ impl HeldChanges {
         }
     }
 
+    /// Returns some of the buffers' memory to the node, before the next count.
+    pub(crate) fn free(&mut self, bytes: usize) {
+        if let Some(charge) = &mut self.charge {
+            charge.set(charge.bytes().saturating_sub(bytes));
+        }
+    }
+
     /// Counts what is held now. False if that is too much.
     pub(crate) fn set(
         &mut self,

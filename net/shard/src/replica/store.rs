@@ -259,6 +259,10 @@ impl Store for ShardStore<'_> {
         self.held_changes.set(bytes, self.budget, self.cache)
     }
 
+    fn free_held_bytes(&mut self, bytes: usize) {
+        self.held_changes.free(bytes);
+    }
+
     fn read_old(
         &self,
         range: Range,

@@ -280,6 +280,8 @@ impl Source {
         self.held.applied_from = Some(context.log.head());
         for (sent_at, run) in mem::take(&mut held.runs) {
             context.store.set_late_ms(context.now.ms_since(sent_at));
+            // Room was made for these bytes as they came. Making it again at once would outrun the disk.
+            context.store.free_held_bytes(run.len());
             let mut rest = &run[..];
             while !rest.is_empty() {
                 let apply = &mut |entry: &Entry<'_>| self.apply_buffered(entry, &mut held, context);
