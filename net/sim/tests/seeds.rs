@@ -7,7 +7,7 @@ use fulmar_sim::{Bug, Excuse, Plan, run, shrink};
 
 /// `.ci/long seeds` runs more, and checks that no checker is idle.
 const SEEDS_COUNT: u64 = 10;
-const SEEDS_OF_MENDED_FAULTS: [u64; 11] = [
+const SEEDS_OF_MENDED_FAULTS: [u64; 12] = [
     // The strings of a small node expire, and the tables of compression leave no room for its replicas.
     54_993_777_588_294,
     // The only snapshot of a range is from a branch that began it empty.
@@ -30,6 +30,8 @@ const SEEDS_OF_MENDED_FAULTS: [u64; 11] = [
     232_121_846_359_420,
     // A node leaves its branch as the primary of some ranges, and loses them before a replica has answered.
     23_605_734_160_442,
+    // A node learns that it is a primary only after a failover has replaced it.
+    58_215_124_647_612,
 ];
 
 #[test]

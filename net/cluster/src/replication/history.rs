@@ -83,6 +83,13 @@ impl History {
         self.0.last()
     }
 
+    /// The primary term that made the write `seq`, which is the last. Later terms may have made none.
+    pub(super) fn author_of(&self, seq: Seq) -> Option<&Fork> {
+        let is_empty = |fork: &&Fork| !fork.is_branch && (fork.seq, fork.start) == (seq, seq);
+        let mut forks = self.0.iter().rev();
+        forks.find(|fork| !is_empty(fork)).or(self.last())
+    }
+
     /// The part of the history up to `seq`.
     pub fn until(&self, seq: Seq) -> Self {
         let count = self.0.partition_point(|fork| fork.seq <= seq);

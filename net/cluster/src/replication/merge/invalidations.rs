@@ -68,9 +68,12 @@ impl RangeCopy {
         };
         // A swap is a write of only one range, so the others' positions don't tell who has it.
         let has_swap = closed.keys.wide().any(|one| one.scope == Scope::Swap);
-        closed.last = self
-            .history
-            .last()
+        // A successor that never heard of this primary's term may still have all its writes.
+        let author = match self.is_primary() && !has_swap {
+            true => self.history.author_of(self.seq),
+            false => self.history.last(),
+        };
+        closed.last = author
             .filter(|_| is_continued || !has_swap)
             .map(|fork| (fork.primary_term, self.seq));
         match self.discarded.get_mut(DISCARDED_MAX - 1) {
