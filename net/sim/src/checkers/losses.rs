@@ -14,6 +14,8 @@ use crate::world::Process;
 
 /// For so long the last messages of a dead primary can end a full sync, which gives an outdated copy its turn to be emptied.
 const IN_FLIGHT_US: u64 = 100 * MS;
+/// For so long ranges go on moving, since nobody knows of the death.
+const UNNOTICED_US: u64 = 800 * MS;
 
 pub(crate) fn witnesses() -> impl Iterator<Item = String> {
     (0..64).map(|number| format!("witness:{number}"))
@@ -82,7 +84,12 @@ impl Losses {
                 let seen = self
                     .seen
                     .get(key)
-                    .filter(|_| !timeline.excuse(Excuse::NoMerges, case, setup.is_upgraded));
+                    .filter(|_| !timeline.excuse(Excuse::NoMerges, case, setup.is_upgraded))
+                    .filter(|&&(_, at)| {
+                        let is_spare = setup.replicas == 0 && setup.changes_layout;
+                        let is_early = at < self.last_death_at + UNNOTICED_US;
+                        !timeline.excuse(Excuse::SpareCopy, case, is_spare && is_early)
+                    });
                 require(seen.is_none(), || {
                     format!("{key} is lost, although a node had it after the last death: {seen:?}")
                 })?;
