@@ -9,7 +9,7 @@ use fulmar_cluster::Slot;
 use redis::Value;
 
 use super::PATIENCE;
-use super::pipeline::{Pipeline, error_in};
+use super::pipeline::{Dumped, Pipeline, error_in};
 use super::sources::owner_of;
 use crate::node::Node;
 
@@ -26,8 +26,8 @@ pub(super) struct Owners {
 }
 
 impl Owners {
-    /// The reply to DUMP; `None` if the primary is unknown to `first`, is unreachable from here, or refuses.
-    pub(super) fn dump(&mut self, first: &mut Node, database: u64, key: &[u8]) -> Option<Value> {
+    /// `None` if the primary is unknown to `first`, is unreachable from here, or refuses.
+    pub(super) fn dump(&mut self, first: &mut Node, database: u64, key: &[u8]) -> Option<Dumped> {
         if self.read_at.is_none_or(|at| at.elapsed() > MAP_AGE_MAX) {
             self.map = self.read_map(first).unwrap_or_default();
             self.read_at = Some(Instant::now());
@@ -38,8 +38,8 @@ impl Owners {
             .clone();
         let mut owner = Pipeline::to_source(self.connect(first, &address)?).ok()?;
         owner.select(database).ok().filter(|&has_it| has_it)?;
-        let reply = owner.dump_here(key).ok()?;
-        error_in(&reply).is_none().then_some(reply)
+        let dumped = owner.dump_here(key).ok();
+        dumped.filter(|(replies, _)| replies.iter().all(|one| error_in(one).is_none()))
     }
 
     /// The port of `first` may have no map, but those that it names for the members do.

@@ -7,7 +7,7 @@ use fulmar_commands::rdb;
 use redis::{FromRedisValue, Value};
 
 use super::owners::Owners;
-use super::{Done, Failure};
+use super::{Done, Failure, unix_ms};
 use crate::node::{Node, REPLY_MAX, info_field};
 
 /// A batch fits the sockets' buffers unless it is one command. So it is sent even if the server stops reading until
@@ -17,6 +17,9 @@ const RETRY_GAP: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// A full server may make room by compressing.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The replies to PTTL and DUMP, and the Unix time in milliseconds from which the first counts.
+pub(super) type Dumped = ([Value; 2], i64);
 
 pub(super) struct Pipeline {
     pub(super) node: Node,
@@ -173,31 +176,35 @@ impl Pipeline {
         self.owners.is_some()
     }
 
-    /// DUMP of a large key of Fulmar: at its primary if that can be done, and else here. No reply may be outstanding.
-    pub(super) fn dump_large(&mut self, key: &[u8]) -> Done<Value> {
+    /// Reads a large key of Fulmar: at its primary if that can be done, and else here. No reply may be outstanding.
+    pub(super) fn dump_large(&mut self, key: &[u8]) -> Done<Dumped> {
         let at_owner = (self.owners.as_mut())
             .and_then(|owners| owners.dump(&mut self.node, self.database, key));
         self.node.set_wait(REPLY_MAX)?;
         at_owner.map_or_else(|| self.dump_here(key), Ok)
     }
 
-    /// The same at this node.
-    pub(super) fn dump_here(&mut self, key: &[u8]) -> Done<Value> {
-        match self.dump_string_in_parts(key)? {
-            Some(payload) => Ok(Value::BulkString(payload)),
-            None => self.call(&[b"DUMP", key], is_passing_or_unknown),
+    /// The same at this node. The TTL comes first, since the payload has the value as it was at its start.
+    pub(super) fn dump_here(&mut self, key: &[u8]) -> Done<Dumped> {
+        let ask = |own: &mut Self, name: &[u8]| own.call(&[name, key], is_passing_or_unknown);
+        if String::from_redis_value(ask(self, b"TYPE")?).is_ok_and(|kind| kind == "string") {
+            let (ttl, asked_ms) = (ask(self, b"PTTL")?, unix_ms());
+            if let Some(payload) = self.dump_string_in_parts(key)? {
+                return Ok(([ttl, Value::BulkString(payload)], asked_ms));
+            }
         }
+        let (ttl, asked_ms) = (ask(self, b"PTTL")?, unix_ms());
+        Ok(([ttl, ask(self, b"DUMP")?], asked_ms))
     }
 
-    /// An edit during a DUMP would copy the string. `None` if the key has no string, or if the server is too old or refuses.
+    /// An edit during a DUMP would copy the string. `None` if the server is too old, or refuses.
     fn dump_string_in_parts(&mut self, key: &[u8]) -> Done<Option<Vec<u8>>> {
-        let kind = String::from_redis_value(self.call(&[b"TYPE", key], is_passing_or_unknown)?);
         let (mut payload, mut cursor) = (Vec::new(), 0);
-        while kind.as_ref().is_ok_and(|kind| kind == "string") {
+        loop {
             let text = cursor.to_string();
             let reply = self.call(&[b"CLUSTER", b"DUMPPART", key, text.as_bytes()], |_| false)?;
             let Ok((next, part)) = <(i64, Vec<u8>)>::from_redis_value(reply) else {
-                break;
+                return Ok(None);
             };
             payload.extend(part);
             if next == 0 {
@@ -206,7 +213,6 @@ impl Pipeline {
             }
             cursor = next;
         }
-        Ok(None)
     }
 
     pub(super) fn database(&self) -> u64 {

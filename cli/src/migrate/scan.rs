@@ -266,11 +266,7 @@ pub(super) fn dump_measured(
             .filter(|both| !both.iter().filter_map(error_in).any(is_retried));
         let (both, asked_ms) = match batched {
             Some(both) => (both, asked_ms),
-            None => {
-                let payload = server.dump_large(key)?;
-                let ttl = server.call(&[b"PTTL", key], is_passing_or_unknown)?;
-                ([ttl, payload], unix_ms())
-            }
+            None => server.dump_large(key)?,
         };
         match both {
             [Value::Int(ttl @ -1..), Value::BulkString(payload)] => {

@@ -208,6 +208,16 @@ def an_edit_during_an_export_evicts_nothing(context):
 
 
 @check(timeout=60, **ONCE)
+def a_long_string_is_exported_with_its_own_ttl(context):
+    with context.serve(max_memory="128MiB") as server, Connection(server.port, 60) as link, peer(context.referee, tempfile.mkdtemp()) as target:
+        link.ok("SET", "long", os.urandom(30_000_000), "EX", 999)
+        with subprocess.Popen([context.server, "export", "--to", f"redis://127.0.0.1:{target.port}", "--node", f"127.0.0.1:{server.port}"], stdout=subprocess.DEVNULL):
+            wait_until(lambda: b"dumppart" in link.ok("INFO", "commandstats"), 20, "it reads the string", 0.001)
+            link.ok("SET", "long", "new")
+        equal(target.link.ok("TTL", "long") > 0, target.link.ok("STRLEN", "long") > 3, "whether it has a TTL")
+
+
+@check(timeout=60, **ONCE)
 def an_export_evicts_nothing_at_the_node_that_forwards_it(context):
     with Cluster(context, 2, replicas=0, layout="spread", max_memory="24MiB") as cluster, cluster.nodes[0].connect(60) as link:
         send_all(link, (("SET", number, os.urandom(4_000)) for number in range(14_000)))
