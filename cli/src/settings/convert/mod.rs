@@ -23,6 +23,23 @@ struct Line {
     verdict: Verdict,
 }
 
+/// Why a line is not needed that undoes earlier ones of its name.
+const IS_DEFAULT: &str = "this is the default";
+
+impl Line {
+    fn name(&self) -> Option<&str> {
+        self.origin.rsplit(", ").next()
+    }
+
+    fn replaces(&self, earlier: &Self) -> bool {
+        match (&earlier.verdict, &self.verdict) {
+            (Verdict::Setting(one, _), Verdict::Setting(other, _)) => one == other,
+            (Verdict::Setting(..), Verdict::NotNeeded(IS_DEFAULT)) => earlier.name() == self.name(),
+            _ => false,
+        }
+    }
+}
+
 enum Verdict {
     /// A key of the configuration file, and its value.
     Setting(String, String),
@@ -120,8 +137,7 @@ impl Translation {
             verdict,
         };
         for earlier in &mut self.lines {
-            if matches!((&earlier.verdict, &line.verdict), (Verdict::Setting(one, _), Verdict::Setting(other, _)) if one == other)
-            {
+            if line.replaces(earlier) {
                 earlier.verdict = Verdict::NotNeeded(match line.origin.ends_with(" save") {
                     true => "the shortest interval is used, and the number of changes is ignored",
                     false => "a later line replaces it",
@@ -200,6 +216,10 @@ mod tests {
             ("MaxMemory 100m", "max_memory = 100000000 "),
             ("port 1\r\n\r\nport 2", "port = 2  # line 3"),
             ("port 1\rtimeout 2", "timeout = 2  # line 2"),
+            (
+                "requirepass x\nrequirepass ''",
+                "line 1, requirepass: not needed",
+            ),
             ("requirepass 007", "requirepass = \"007\""),
             ("requirepass \"a \\\"#b\"", "requirepass = \"a \\\"#b\""),
             ("unixsocketperm 770", "unix_socket_perm = \"770\""),

@@ -98,7 +98,7 @@ pub(super) fn judge(name: &str, values: &[&str], period: Option<u32>) -> Option<
     Some(match (name, &words[..]) {
         ("requirepass" | "aclfile" | "unixsocket", [""])
         | ("unixsocketperm", ["0"])
-        | ("acl-pubsub-default", ["resetchannels"]) => Verdict::NotNeeded("this is the default"),
+        | ("acl-pubsub-default", ["resetchannels"]) => Verdict::NotNeeded(super::IS_DEFAULT),
         (_, ["no"] | ["0"] | [""] | ["no", "one"])
             if advice(TO_CHECK).is_some() && !name.ends_with("cpulist") =>
         {
@@ -158,7 +158,7 @@ pub(super) fn judge_for_sentinel(name: &str, values: &[&str]) -> Option<Verdict>
         ("port" | "tls-port", [port]) => Verdict::set("sentinel_port", port),
         ("bind", _) => Verdict::Check("the Sentinel port listens on the node's addresses".into()),
         ("requirepass", [""]) => Verdict::set("open_sentinel", "true"),
-        ("user", ["default", "on", "nopass", ..]) => Verdict::NotNeeded("this is the default"),
+        ("user", ["default", "on", "nopass", ..]) => Verdict::NotNeeded(super::IS_DEFAULT),
         ("requirepass" | "user" | "aclfile", _) => Verdict::Check(
             "without open_sentinel, the Sentinel port takes the node's users and passwords".into(),
         ),
