@@ -6,7 +6,7 @@ import time
 
 from checks import check
 from cluster import Cluster, fields, slot_of
-from harness import Server, require
+from harness import Server, require, wait_until
 from redis_py import equal
 from resp import Connection, ErrorReply, encode
 
@@ -156,3 +156,13 @@ def news_passes_a_backlog_of_forwarded_writes(context):
                 busy.call("SCRIPT", "KILL")
                 equal(third.call("SCRIPT", "EXISTS", loader.reply()), [1], "a script that another node has confirmed")
             sent.result()
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_restarted_node_gets_the_keyspace_events_of_the_others(context):
+    with Cluster(context, 3) as cluster:
+        first, _, last = cluster.nodes
+        first.call("CONFIG", "SET", "notify-keyspace-events", "Ex")
+        last.kill()
+        last.start()
+        wait_until(lambda: last.call("CONFIG", "GET", "notify-keyspace-events")[1] == b"xE", 30, "it has the setting", 0.2)

@@ -58,6 +58,8 @@ pub(crate) struct KeyEvents {
     classes: AtomicU16,
     /// The classes that any listening node has selected.
     listened: AtomicU16,
+    /// The classes that a plain client has last selected for the whole cluster, as far as this node knows.
+    pub(crate) of_cluster: Mutex<Option<KeyEventClasses>>,
     remote: Mutex<Remote>,
     pubsub: Arc<PubSub>,
     pushes: Arc<Pushes>,
@@ -74,6 +76,7 @@ impl KeyEvents {
         Self {
             classes: AtomicU16::new(0),
             listened: AtomicU16::new(0),
+            of_cluster: Mutex::default(),
             remote: Mutex::default(),
             pubsub: Arc::clone(pubsub),
             pushes: Arc::clone(pushes),

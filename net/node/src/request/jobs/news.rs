@@ -2,7 +2,7 @@
 //!
 //! It is executed here and then sent to the other members as `NEWS kind text`, which no client can send. Its reply is held
 //! until those that are heard have answered, so the change holds everywhere once a client knows of it. A member that
-//! misses it gets the users, the shares, the libraries and the subscriptions later, and a script with the command that needs it. Nodes of earlier
+//! misses it gets the users, the shares, the libraries, the events and the subscriptions later, and a script with the command that needs it. Nodes of earlier
 //! releases answer with an error.
 
 use fulmar_cluster::NodeId;
@@ -21,6 +21,7 @@ use crate::dispatch::halt::{Attempt, Event};
 use crate::forward::forwards::Reply;
 use crate::forward::node_request::NodeRequest;
 use crate::host::ConnectionId;
+use crate::locks::lock;
 use crate::push::pubsub::names_key_events;
 use crate::request::{Client, Context, Job};
 use crate::shards::token::Tokens;
@@ -44,6 +45,8 @@ const LIBRARIES_OFFERED: &[u8] = b"libraries-offered";
 const LIBRARIES_WANTED: &[u8] = b"libraries-wanted";
 /// `notify-keyspace-events`.
 const EVENTS: &[u8] = b"events";
+/// The same for a member that has joined or restarted since. It keeps a setting of its own.
+const EVENTS_OFFERED: &[u8] = b"events-offered";
 /// The sender has plain subscribers to keyspace events of these classes.
 const LISTENING: &[u8] = b"listening";
 /// The last `flush_all`, for members that have missed it.
@@ -83,6 +86,7 @@ pub(crate) fn news_of(
         ConnectionCommand::Script(ScriptCommand::Load { text }) => add(SCRIPT, text),
         ConnectionCommand::Script(ScriptCommand::Flush) => add(NO_SCRIPTS, b""),
         ConnectionCommand::ConfigSet { pairs } if sets_key_events(pairs) => {
+            *lock(&process.key_events.of_cluster) = Some(process.key_events.classes());
             add(EVENTS, &classes());
             if process.key_events.has_plain_subscribers() {
                 add(LISTENING, &classes());
@@ -158,7 +162,15 @@ pub(crate) fn apply(kind: &[u8], text: &[u8], from: NodeId, context: &mut Contex
             }
             return;
         }
-        [EVENTS, &[low, high]] => process.key_events.set_classes(classes(low, high)),
+        [EVENTS | EVENTS_OFFERED, &[low, high]] => {
+            let (own, new) = (&process.key_events, classes(low, high));
+            let mut known = lock(&own.of_cluster);
+            if kind == EVENTS_OFFERED && (known.is_some() || own.classes().are_enabled()) {
+                return;
+            }
+            *known = Some(new);
+            own.set_classes(new);
+        }
         [LISTENING, &[low, high]] => process
             .key_events
             .add_listener(from, classes(low, high), now),
@@ -183,7 +195,7 @@ pub(crate) fn repeat_listening(dispatcher: &mut Dispatcher<'_>) {
     dispatcher.broadcast(ConnectionId::NOBODY, &[news], |_| true);
 }
 
-/// Tells these members what they may have missed: the shares, the summary of the libraries, and the last `flush_all`.
+/// Tells these members what they may have missed: the shares, the summary of the libraries, the keyspace events, and the last `flush_all`.
 pub(crate) fn offer_news(to: &[NodeId], dispatcher: &mut Dispatcher<'_>) {
     if to.is_empty() {
         return;
@@ -194,6 +206,15 @@ pub(crate) fn offer_news(to: &[NodeId], dispatcher: &mut Dispatcher<'_>) {
     }
     if let Some(summary) = dispatcher.scripts.library_summary() {
         tell(to, LIBRARIES_OFFERED, summary.as_bytes(), dispatcher);
+    }
+    let events = *lock(&dispatcher.process().key_events.of_cluster);
+    if let Some(classes) = events {
+        tell(
+            to,
+            EVENTS_OFFERED,
+            &classes.to_bits().to_le_bytes(),
+            dispatcher,
+        );
     }
     let (own, mut tokens) = (
         dispatcher.own_shard(),
