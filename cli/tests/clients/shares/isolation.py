@@ -129,7 +129,7 @@ def a_maximum_holds_and_follows_the_writes_between_shards(context):
         write(link, "page:", 8_000)
         share(link, "SET pages PREFIX page: MAX 8mb")
         wait_until(lambda: (now := listed(link))["default"]["keys"] == 2_000 and 7 * MIB < now["pages"]["bytes"] <= 8 * MIB, 20, "it has shrunk")
-        require(count_of(link, "page:", 3_000) < 100, "it has not lost its oldest keys")
+        require((count := count_of(link, "page:", 3_000)) < 100, f"it has kept {count} of its oldest keys")
         link.ok("SET", "page:long", bytes(6 * MIB))
         require(isinstance(link.call("SET", "page:longer", bytes(9 * MIB)), ErrorReply), "a value above the maximum")
         wait_until(lambda: write(link, "page:", 3_000) or count_of(link, "page:", 3_000) == 3_000, 40, "both shards have their part again")

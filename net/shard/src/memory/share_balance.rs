@@ -10,6 +10,8 @@ use fulmar_engine::{Cache, ShareId};
 const TOLERANCE_DIVISOR: u64 = 3;
 /// A shard gives up at most this fraction of its part at a time.
 const STEP_DIVISOR: usize = 16;
+/// A share shrinks only once all but this fraction has reached its pages. Leased items may take long.
+const STRAYS_DIVISOR: usize = 256;
 
 /// What one shard had of one share at its last report.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,7 +40,7 @@ impl ShareBalance {
         let shares = std::sync::Arc::clone(cache.shares());
         for (id, share) in shares.iter().filter(|_| shares.are_several()) {
             let used = shares.usage().bytes_of(id);
-            if shares.usage().bytes_with_strays(id) > used + used / STEP_DIVISOR {
+            if shares.usage().bytes_with_strays(id) > used + used / STRAYS_DIVISOR {
                 // Its oldest items have yet to arrive.
                 continue;
             }
