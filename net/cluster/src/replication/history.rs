@@ -87,7 +87,7 @@ impl History {
     pub(super) fn author_of(&self, seq: Seq) -> Option<&Fork> {
         let is_empty = |fork: &&Fork| !fork.is_branch && (fork.seq, fork.start) == (seq, seq);
         let mut forks = self.0.iter().rev();
-        forks.find(|fork| !is_empty(fork)).or(self.last())
+        forks.find(|fork| !is_empty(fork)).or_else(|| self.last())
     }
 
     /// The part of the history up to `seq`.
