@@ -203,6 +203,9 @@ impl Pipeline {
         loop {
             let text = cursor.to_string();
             let reply = self.call(&[b"CLUSTER", b"DUMPPART", key, text.as_bytes()], |_| false)?;
+            if let Some(text) = error_in(&reply).filter(|text| text.contains(rdb::READ_GIVEN_UP)) {
+                return Err(self.node.refused(text).into());
+            }
             let Ok((next, part)) = <(i64, Vec<u8>)>::from_redis_value(reply) else {
                 return Ok(None);
             };

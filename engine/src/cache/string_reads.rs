@@ -13,7 +13,8 @@ use crate::slab::Handle;
 use crate::time::Time;
 
 const BLOCK_BYTES: usize = 64;
-/// With their index, the saved blocks of a cache take under 4 MiB. An edit that needs more copies the string.
+/// With their index, the saved blocks of a cache take under 4 MiB. An edit that needs more copies the string. If that would
+/// evict items, which the reader may have yet to read, the reads are given up instead.
 const BLOCKS_MAX: usize = 24 << 10;
 
 /// A read in progress. End it with `Cache::string_read_end`: dropping it pins its string for good.
@@ -117,17 +118,17 @@ impl Cache {
         if !meta.has(Meta::LEASED) {
             return Some(change(self));
         }
-        let reads = self.suspend_reads(handle, &overwritten)?;
+        let reads = self.suspend_reads((key, handle), &overwritten)?;
         let result = change(self);
         self.resume_reads(key, reads);
         Some(result)
     }
 
-    /// Saves what the reads of an item would miss, and takes their pins off. `None` if others have leases, or it is too much.
+    /// Saves what the reads of an item would miss, and takes their pins off. `None` if the item must be copied.
     #[cold]
     fn suspend_reads(
         &mut self,
-        handle: Handle,
+        (key, handle): (&Key<'_>, Handle),
         overwritten: &Range<usize>,
     ) -> Option<Vec<StringRead>> {
         let (mut pins_count, mut blocks_count) = (0, 0);
@@ -138,11 +139,18 @@ impl Cache {
                 blocks_count += read.blocks_in(overwritten).len();
             }
         }
-        if pins_count < self.leases.count_of(handle) || blocks_count > BLOCKS_MAX {
+        let is_too_much = blocks_count > BLOCKS_MAX;
+        let len = self.item(handle).value().len();
+        if pins_count < self.leases.count_of(handle)
+            || is_too_much && !self.lacks_room(Some(key), len + len / 8)
+        {
             return None;
         }
         let all = &mut self.string_reads.all;
         let mut reads = Vec::from_iter(all.extract_if(.., |read| read.lease.handle == handle));
+        if is_too_much {
+            reads.drain(..).for_each(|read| self.release(read.lease));
+        }
         for read in &mut reads {
             for offset in read.blocks_in(overwritten) {
                 read.saved.entry(offset).or_insert_with(|| {

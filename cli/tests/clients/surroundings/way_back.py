@@ -197,6 +197,18 @@ def an_edit_during_a_backup_evicts_nothing(context):
 
 
 @check(timeout=60, **ONCE)
+def heavy_edits_break_a_backup_off_rather_than_evict(context):
+    with context.serve(max_memory="64MiB") as server, Connection(server.port, 60) as link:
+        (value, count), payload = fill_beside_bitmap(link), b""
+        with subprocess.Popen(["redis-cli", "-p", str(server.port), "--rdb", "-"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as backup:
+            while value[:99] not in payload:
+                payload += backup.stdout.read(1_000_000)
+            send_all(link, [("SETRANGE", "bits", len(value) - 64 * number, "x") for number in range(1, 30_000)])
+            backup.stdout.read()
+        equal((backup.returncode != 0, link.ok("DBSIZE")), (True, count), "whether it has failed, and the keys")
+
+
+@check(timeout=60, **ONCE)
 def an_edit_during_an_export_evicts_nothing(context):
     with context.serve(max_memory="64MiB") as server, Connection(server.port, 60) as link:
         value, count = fill_beside_bitmap(link)

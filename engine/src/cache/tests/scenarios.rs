@@ -542,6 +542,27 @@ fn string_that_is_being_read_is_copied_for_a_large_edit_or_a_lease() {
 }
 
 #[test]
+fn read_of_a_string_is_given_up_if_a_copy_would_evict() {
+    let (mut cache, big) = (cache(8 * MIB), key(b"big"));
+    for (name, len) in [(&key(b"other"), 4 * MIB), (&big, 2 * MIB)] {
+        let stored = cache.set(name, &vec![b'o'; len], Expiry::Never, Time(0));
+        assert_eq!(stored, Ok(()));
+    }
+    let id = cache.string_read_begin(&big, Time(0)).expect("live");
+    for offset in (0..2 * MIB).step_by(64) {
+        assert_eq!(cache.set_range(&big, offset, b"n", Time(0)), Ok(2 * MIB));
+    }
+    let progress = cache.string_read_step(&id, 2 * MIB, &mut Vec::new());
+    cache.string_read_end(id);
+    let stats = cache.stats();
+    assert_eq!(
+        (progress, stats.evicted, stats.leased_bytes),
+        (Progress::GivenUp, 0, 0)
+    );
+    cache.check_integrity();
+}
+
+#[test]
 fn ranges_are_walked_and_dropped_one_by_one_in_bounded_steps() {
     let mut config = Config::new(32 * MIB, HASHER);
     config.ranges_count = 5;

@@ -12,6 +12,9 @@ use super::payload_of;
 use crate::arguments::{Parsed, integer};
 use crate::table::declare::*;
 
+/// The error of `CLUSTER DUMPPART` for a read that can't go on.
+pub const READ_GIVEN_UP: &str = "a large key was replaced, heavily edited, or read too slowly";
+
 const KEYS_PER_STEP: usize = 64;
 /// A step dumps only values up to the first size, until they have the second in all.
 const VALUE_BYTES_MAX: usize = 64 << 10;
@@ -70,11 +73,7 @@ pub(crate) fn part(call: &mut Call<'_>) -> Replied {
     let next = match call.keys.continue_read(key, id, &mut bytes) {
         Progress::More => id.cast_signed(),
         Progress::Done => 0,
-        Progress::GivenUp => {
-            return Err(CommandError::Other(
-                "a large key was replaced, or read too slowly",
-            ));
-        }
+        Progress::GivenUp => return Err(CommandError::Other(READ_GIVEN_UP)),
     };
     call.reply.array(2);
     call.reply.integer(next);
