@@ -1,5 +1,6 @@
 """A node that restarts is waited for, and gets only what has changed."""
 
+import concurrent.futures
 import os
 import tempfile
 import time
@@ -84,3 +85,23 @@ def a_failover_can_be_undone_at_once(context):
         for node in cluster.nodes * 2:
             cluster.operator("failover", node=node)
             require(cluster.owners(node) == [node], f"{node} does not lead")
+
+
+@check(timeout=90, **ONCE)
+def a_collection_that_was_edited_while_it_was_saved_gets_only_its_changes(context):
+    with Cluster(context, 2, start=False) as cluster:
+        start_with_snapshots(cluster)
+        first, second = cluster.nodes
+        with first.connect() as link, concurrent.futures.ThreadPoolExecutor(1) as pool:
+            send_all(link, (("RPUSH", n % 40, os.urandom(SIZE)) for n in range(COUNT)))
+            saving = pool.submit(second.call, "SAVE", timeout=60)
+            while not saving.done():
+                send_all(link, (("RPUSH", n, "new") for n in range(40)))
+            require(saving.result() == b"OK", f"SAVE: {saving.result()}")
+            second.kill()
+        second.start()
+        cluster.wait_ready()
+        with first.connect() as link:
+            send_all(link, [*(("RPUSH", n, "last") for n in range(40)), ("WAIT", 1, 9_000)])
+        require((count := received_bytes(second)) < 1_000 * SIZE, f"it received {count} bytes")
+        cluster.verify()

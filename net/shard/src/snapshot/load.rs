@@ -114,6 +114,8 @@ impl Stream {
         let mut all = Vec::<Placed<'_>>::with_capacity(block.len() / SHORT_RECORD_BYTES);
         // The place among these of each item of the block.
         let mut places = Vec::<Option<usize>>::with_capacity(all.capacity());
+        // That of the last record, if it counts.
+        let mut last = None::<usize>;
         while !block.is_empty() {
             let mut record = Record::decode(&mut block)?;
             if record.label == USES_LABEL {
@@ -123,14 +125,15 @@ impl Stream {
                         .for_each(|place| all[place].last_use = Some(last_use));
                 }
             }
-            if let (STAMP_LABEL, Some(&Some(place))) = (record.label, places.last()) {
+            if let (STAMP_LABEL, Some(place)) = (record.label, last) {
                 all[place].stamp = stamp(record.body);
             }
             let mut databases = self.databases.iter().zip((0..).map(Database));
             // A database without items may be beyond those that there are now.
             let found = databases.find(|&(&(label, count), _)| label == record.label && count > 0);
+            last = found.map(|_| all.len());
             if record.kind.is_whole() {
-                places.push(found.map(|_| all.len()));
+                places.push(last);
             }
             let Some((_, database)) = found else {
                 continue;
@@ -293,7 +296,7 @@ impl Shard {
                     .is_some(),
                 _ => self.load_one((key, has_deadline), record, now),
             };
-            // The stamp after an effect is not known.
+            // An effect outdates the stamp. A later one brings the new stamp.
             if self.replica.is_some() && (stamp.is_some() || record.kind == Kind::Edit) {
                 self.cache.set_stamp(key, *stamp);
             }

@@ -13,7 +13,7 @@ use super::Format;
 use super::file::{BLOCK_HEADER_BYTES, BlockId};
 use super::outline::{Outline, Section};
 use super::record::{Kind, Label, Record, put_compressed, put_location};
-use super::stamps::put_stamp;
+use super::stamps::{is_logged, put_stamp};
 use super::summary::{FLUSH_KEYS, FLUSH_LABEL, Stream};
 use super::uses::{Use, Uses};
 use crate::change::Consumer;
@@ -64,6 +64,8 @@ pub(crate) struct Saver {
     /// Large items whose deadlines have changed since they were visited.
     redated: BTreeSet<(Label, Vec<u8>)>,
     redated_bytes: usize,
+    /// Items whose last edits are written, but not the stamps that they have got for these.
+    unstamped: BTreeSet<(Label, Vec<u8>)>,
     uses_count: u64,
     /// The large values that were stored meanwhile, as far as no longer steps have made up for them.
     stored_bytes: usize,
@@ -135,7 +137,7 @@ impl Saver {
         record.encode(&mut self.block);
         if kind.is_whole() {
             self.uses.push(self.item_use);
-            if let Some(stamp) = item.stamp() {
+            if let Some(stamp) = item.stamp().filter(|&stamp| is_logged(stamp)) {
                 put_stamp(stamp, &mut self.body, &mut self.block);
             }
         }
@@ -252,10 +254,27 @@ impl Saver {
         self.write_withdrawn(cache);
         Record::new(Kind::Edit, label, key.bytes(), changes).encode(&mut self.block);
         self.has_changes = true;
-        if let Some((one, partial, cursor)) = &mut self.partial
-            && (*one, &partial[..]) == (label, key.bytes())
-        {
-            cursor.follow(changes);
+        match &mut self.partial {
+            Some((one, partial, cursor)) if (*one, &partial[..]) == (label, key.bytes()) => {
+                cursor.follow(changes);
+            }
+            _ => _ = self.unstamped.insert((label, key.bytes().to_vec())),
+        }
+    }
+
+    /// Appends each of the new stamps behind an empty edit. An edit gets its stamp only when it is logged.
+    fn write_new_stamps(&mut self, cache: &Cache) {
+        for (label, name) in std::mem::take(&mut self.unstamped) {
+            let key = self.key(label, &name, cache);
+            match key.and_then(|key| cache.swept_large(&key)?.stamp()) {
+                Some(stamp) if is_logged(stamp) => {
+                    Record::new(Kind::Edit, label, &name, &[]).encode(&mut self.block);
+                    put_stamp(stamp, &mut self.body, &mut self.block);
+                    self.has_changes = true;
+                }
+                Some(_) => _ = self.unstamped.insert((label, name)),
+                None => {}
+            }
         }
     }
 }
@@ -331,6 +350,7 @@ impl Shard {
             partial: None,
             redated: BTreeSet::new(),
             redated_bytes: 0,
+            unstamped: BTreeSet::new(),
             uses_count: 0,
             stored_bytes: 0,
             body: Vec::new(),
@@ -370,6 +390,7 @@ impl Shard {
             return Ok(false);
         };
         saver.write_withdrawn(cache);
+        saver.write_new_stamps(cache);
         match takes_step {
             true => saver.step(cache, now),
             false => _ = saver.take_uses(cache),

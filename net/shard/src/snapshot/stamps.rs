@@ -12,15 +12,17 @@ use crate::replica::UNLOGGED;
 /// No database has it.
 pub(super) const STAMP_LABEL: Label = Label::MAX - 2;
 
+pub(super) fn is_logged(bits: NonZeroU128) -> bool {
+    Stamp::from_bits(bits) != UNLOGGED
+}
+
 /// `body` is only a buffer.
 pub(super) fn put_stamp(bits: NonZeroU128, body: &mut Vec<u8>, block: &mut Vec<u8>) {
     let stamp = Stamp::from_bits(bits);
-    if stamp != UNLOGGED {
-        body.clear();
-        put_number(stamp.term.0, body);
-        put_number(stamp.seq.0, body);
-        Record::new(Kind::Delete, STAMP_LABEL, &[], body).encode(block);
-    }
+    body.clear();
+    put_number(stamp.term.0, body);
+    put_number(stamp.seq.0, body);
+    Record::new(Kind::Delete, STAMP_LABEL, &[], body).encode(block);
 }
 
 pub(super) fn stamp(mut body: &[u8]) -> Option<NonZeroU128> {
