@@ -239,3 +239,25 @@ impl MissingKeys {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{MissingKeys, Range, Time};
+    use crate::Epoch;
+
+    #[test]
+    fn keys_beyond_the_queue_come_with_a_new_session() {
+        let (mut missing, range) = (MissingKeys::default(), Range::all().next().unwrap());
+        let keys = Vec::from_iter((0..6_000).map(|number| format!("{number:01000}")));
+        for key in &keys {
+            missing.renew(range, Epoch(1), key.as_bytes(), Time(0));
+        }
+        for key in &keys {
+            assert!(missing.holds(range, Epoch(1)));
+            missing.note_arrived(key.as_bytes(), Time(0));
+        }
+        assert!(missing.needs_session() && missing.queued_bytes == 0);
+        missing.begin_session();
+        assert!(!missing.holds(range, Epoch(1)));
+    }
+}
