@@ -129,7 +129,7 @@ impl DigestWalk {
             items += 1;
             bytes += item.key.len() + item.head.value_bytes;
             bytes += item.head.elements_count.min(ITEMS_PER_STEP) * ELEMENT_COST_BYTES;
-            match store.has_flash() && !store.want(self.range, item.key, Wanted::NoMore) {
+            match store.has_values_on_flash() && !store.want(self.range, item.key, Wanted::NoMore) {
                 true => self.unread.push(item.key.into()),
                 false => self.digest.add(item),
             }

@@ -58,7 +58,7 @@ impl Replication {
             touches: &self.touches,
             store,
             has_old_values: store.has_old_values(),
-            has_flash: store.has_flash(),
+            has_values_on_flash: store.has_values_on_flash(),
             has_unlogged: store.has_unlogged(),
             has_ages: store.has_ages() && self.format_level >= FormatLevel::RECENCY,
             is_for_cut,

@@ -113,7 +113,7 @@ pub trait Store {
     }
 
     /// Whether values must be [wanted](Self::want) before their parts are read.
-    fn has_flash(&self) -> bool {
+    fn has_values_on_flash(&self) -> bool {
         false
     }
 

@@ -218,7 +218,7 @@ impl Store for ShardStore<'_> {
         self.cache.has_flash()
     }
 
-    fn has_flash(&self) -> bool {
+    fn has_values_on_flash(&self) -> bool {
         self.cache.flash_stats().items > 0
     }
 

@@ -16,7 +16,7 @@ pub(in crate::replication) struct SendContext<'a> {
     pub(in crate::replication) touches: &'a Touches,
     pub(in crate::replication) store: &'a dyn Store,
     pub(in crate::replication) has_old_values: bool,
-    pub(in crate::replication) has_flash: bool,
+    pub(in crate::replication) has_values_on_flash: bool,
     pub(in crate::replication) has_unlogged: bool,
     /// Values are sent with their recency.
     pub(in crate::replication) has_ages: bool,

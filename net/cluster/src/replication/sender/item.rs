@@ -20,13 +20,13 @@ impl SendContext<'_> {
     /// See [`Store::want`](crate::replication::Store::want).
     #[inline]
     pub(super) fn want(&self, range: Range, key: &[u8], wanted: Wanted) -> bool {
-        !self.has_flash || self.store.want(range, key, wanted)
+        !self.has_values_on_flash || self.store.want(range, key, wanted)
     }
 
     /// Whether a value that fits one entry must be fetched first. A long one is fetched by its transfer.
     #[inline]
     pub(super) fn awaits_short(&self, range: Range, key: &[u8], wanted: Wanted) -> bool {
-        self.has_flash
+        self.has_values_on_flash
             && self
                 .store
                 .head(range, key)
