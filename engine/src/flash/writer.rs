@@ -137,10 +137,20 @@ impl Writer {
         if bytes > 0 {
             self.log.note_writer();
         }
-        match self.log.has_credit() && self.stuck_ticks < STUCK_TICKS {
+        match self.is_awaited() {
             true => self.true_lag(bytes),
             false => Lag::None,
         }
+    }
+
+    /// Whether so many bytes at once are too much. They may be even if the disk is idle.
+    pub(crate) fn is_outrun_by(&self, bytes: usize) -> bool {
+        self.lag(bytes) == Lag::Much
+            || self.is_awaited() && self.used_bytes + bytes > self.bytes_max
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.log.has_credit() && self.stuck_ticks < STUCK_TICKS
     }
 
     fn true_lag(&self, bytes: usize) -> Lag {

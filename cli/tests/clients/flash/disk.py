@@ -1,10 +1,12 @@
 """A disk that is damaged, full, failing or hung costs hits, and nothing else."""
 
+import concurrent.futures
 import random
 import subprocess
 import time
 
 from checks import check
+from cluster import Cluster
 from flash.cold import COUNT, ONCE, existing, file_of, flash_flags, info, present, value, wait_for, write
 from harness import require, wait_until
 from keeping.snapshots import crashing
@@ -71,6 +73,47 @@ def writers_wait_for_a_slow_disk_but_not_for_a_hung_one(context):
         with flash_flags() as flags, crashing(context, **injecting(flags, "pwrite64", f"delay_enter={delay}")) as server, Connection(server.port) as link:
             write(link, range(COUNT))
             require((link.ok("DBSIZE") == COUNT) == keeps_all, f"with {delay} for a write, {link.ok('DBSIZE')} keys are left")
+
+
+def evicted_at_a_replica(context, layout, delay, read=lambda _: None):
+    """Only the replica has flash, and each of its writes takes so long. `read` is called with it until a load has ended."""
+    with flash_flags() as flags, Cluster(context, 3 if layout == "whole" else 2, start=False, layout=layout, max_memory="256MiB") as cluster:
+        primary, replica, *voters = cluster.nodes
+        slow = injecting(flags, "pwrite64", f"delay_enter={delay}")
+        replica.wrapper = slow.pop("wrapper")
+        replica.flags.update(slow)
+        for voter in voters:
+            voter.flags["vote_only"] = True
+        for node in cluster.nodes:
+            node.start()
+        cluster.wait_ready(owners=2 - len(voters))
+        with primary.connect(60) as link, concurrent.futures.ThreadPoolExecutor(1) as pool:
+            load = pool.submit(lambda: (write(link, range(COUNT)), link.ok("WAIT", 1, 30_000)))
+            while not load.done():
+                read(replica)
+                time.sleep(0.01)
+            require(load.result()[1] == 1, "the replica does not catch up")
+        with replica.connect() as link:
+            require(info(link, "flash_items") > 0, "nothing has gone to flash")
+            return info(link, "evicted_keys")
+
+
+@check(timeout=120, **ONCE)
+def primaries_wait_for_the_slow_disk_of_a_replica_but_not_for_a_crawling_one(context):
+    for layout, delay, keeps_all in ("whole", "50ms", True), ("spread", "50ms", True), ("whole", "700ms", False):
+        count = evicted_at_a_replica(context, layout, delay)
+        require((count == 0) == keeps_all, f"in {layout}, with {delay} for a write, the replica has evicted {count} keys")
+
+
+@check(timeout=90, **ONCE)
+def reads_at_a_replica_do_not_outrun_its_disk(context):
+    def read(replica):
+        with Connection(replica.map_port) as link:
+            link.ok("READONLY")
+            reply = link.call("EXISTS", "nothing")
+            require(reply == 0 or str(reply).startswith("MOVED"), f"the replica answers {reply}")
+
+    require((count := evicted_at_a_replica(context, "whole", "25ms", read)) == 0, f"the replica has evicted {count} keys")
 
 
 @check(timeout=90, **ONCE)

@@ -83,6 +83,13 @@ impl Cache {
             .map_or(Lag::None, |tier| tier.writer.lag(bytes))
     }
 
+    /// Whether so many bytes, stored in one step, could displace more than a sound disk takes.
+    pub fn outruns_flash(&self, bytes: usize) -> bool {
+        self.flash.as_ref().is_some_and(|tier| {
+            self.lacks_room(None, bytes + CHAIN_MARGIN_BYTES) && tier.writer.is_outrun_by(bytes)
+        })
+    }
+
     /// Whether pages that can be emptied later should wait for the disk.
     #[inline]
     pub fn awaits_flash(&self) -> bool {

@@ -103,6 +103,16 @@ struct Queue {
     steps: VecDeque<Step>,
 }
 
+impl Queue {
+    fn bytes(&self) -> usize {
+        let bytes_of = |step: &Step| match step {
+            Step::Batch(batch) => batch.entries.len(),
+            Step::Coverage(_) => 0,
+        };
+        self.steps.iter().map(bytes_of).sum()
+    }
+}
+
 enum Step {
     /// That of the following batches.
     Coverage(Coverage),
@@ -226,14 +236,22 @@ impl IncomingCuts {
         self.apply(queue.labels, queue.steps, shard, now);
     }
 
-    /// Brings all held shards to the same cut, so that a read sees no part of a transaction.
-    pub(crate) fn apply_all(&self, tokens: &mut Tokens<'_>, now: Now) {
+    /// Brings all held shards to the same cut, so that a read sees no part of a transaction. False if that would cost values
+    /// that are about to go to flash.
+    pub(crate) fn apply_all(&self, tokens: &mut Tokens<'_>, now: Now) -> bool {
         let mut is_behind = false;
         tokens.for_each(|shard| is_behind |= self.has_queued(shard.index()));
         if !is_behind {
-            return;
+            return true;
         }
-        let mut state = lock(&self.state);
+        let (mut state, mut is_too_much) = (lock(&self.state), false);
+        tokens.for_each(|shard| {
+            let queue = &state.queues[shard.index().index()];
+            is_too_much |= shard.cache().has_flash() && shard.outruns_flash(queue.bytes());
+        });
+        if is_too_much {
+            return false;
+        }
         let queues: SmallVec<[_; 4]> = tokens
             .held()
             .map(|shard| (shard, self.take_queue(&mut state, shard)))
@@ -242,6 +260,7 @@ impl IncomingCuts {
         for (shard, queue) in queues {
             self.apply(queue.labels, queue.steps, tokens.shard(shard), now);
         }
+        true
     }
 
     fn take_queue(&self, state: &mut State, shard: ShardIndex) -> Queue {

@@ -14,16 +14,22 @@ use crate::shards::token::Tokens;
 
 /// Its core begins and sends the cuts.
 const LEADER: ShardIndex = ShardIndex(0);
+/// A replica whose cuts wait for its disk is not read for so long.
+const UNREAD_MS: u64 = 100;
 
 impl Dispatcher<'_> {
-    /// To be called before a command, once all its shards are held.
+    /// To be called before a command, once all its shards are held. False if it is a read that must go to the primary.
     #[inline]
-    pub(crate) fn align_with_cuts(&mut self, access: Access, tokens: &mut Tokens<'_>) {
+    pub(crate) fn align_with_cuts(&mut self, access: Access, tokens: &mut Tokens<'_>) -> bool {
         match access {
             Access::Write if !Bug::WritesIntoOpenCut.is_on() => self.close_cut(tokens, true),
-            Access::ReadStale => self.process.incoming_cuts.apply_all(tokens, self.now()),
+            Access::ReadStale if !self.process.incoming_cuts.apply_all(tokens, self.now()) => {
+                self.awaits_flash_until_ms = self.now().time.0 + UNREAD_MS;
+                return false;
+            }
             _ => {}
         }
+        true
     }
 
     #[inline]

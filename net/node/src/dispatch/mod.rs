@@ -162,6 +162,8 @@ pub(crate) struct Dispatcher<'n> {
     rests_until_ms: u64,
     /// Its shard is counted among those whose replicas must not be read.
     has_partial_replicas: bool,
+    /// It is until then at least, since a read has found cuts that wait for the disk.
+    awaits_flash_until_ms: u64,
     sync_pacer: Option<sync_pacer::SyncPacer>,
     pub(crate) held_replies: Vec<HeldReply>,
     pub(crate) confirmations: confirmations::Confirmations,
@@ -219,6 +221,7 @@ impl<'n> Dispatcher<'n> {
             worker: ShardWorker::default(),
             rests_until_ms: 0,
             has_partial_replicas: false,
+            awaits_flash_until_ms: 0,
             sync_pacer: None,
             held_replies: Vec::new(),
             confirmations: confirmations::Confirmations::default(),

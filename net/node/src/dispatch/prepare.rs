@@ -306,7 +306,9 @@ impl<'n> Dispatcher<'n> {
         first: Option<(ShardIndex, u16)>,
         tokens: &mut Tokens<'n>,
     ) -> Attempt {
-        self.align_with_cuts(access, tokens);
+        if !self.align_with_cuts(access, tokens) {
+            return Err(Event::Cluster.into());
+        }
         let is_write = access == Access::Write;
         let placement = self.placement;
         let mut is_served = serves(

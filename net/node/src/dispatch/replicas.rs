@@ -95,7 +95,8 @@ impl Dispatcher<'_> {
     fn publish_partial_replicas(&mut self, shard: &Shard) {
         let are_partial = shard
             .replication()
-            .is_some_and(Replication::has_partial_replicas);
+            .is_some_and(Replication::has_partial_replicas)
+            || self.now().time.0 < self.awaits_flash_until_ms;
         if std::mem::replace(&mut self.has_partial_replicas, are_partial) != are_partial
             && let Some(nodes) = &self.nodes
         {

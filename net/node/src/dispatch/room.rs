@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use fulmar_cluster::replication::limits::STALL_MS;
 use fulmar_commands::table::{CommandId, Flags, Scope};
 use fulmar_engine::{Database, Key, Lag, ShareSet, Time};
 use fulmar_shard::{Now, Shard, ShardIndex, ShardMask};
@@ -18,8 +19,12 @@ const PREFERRED_MS: u64 = 4;
 pub(super) const WAIT_MS_MAX: u64 = 1_000;
 /// Unlike a disk, compression does not hang. But learning a dictionary can take seconds on a busy machine.
 const BLOCKED_MS_MAX: u64 = 10_000;
-/// How late a batch of replication may get. After a little more its primary would take this node for dead.
+/// A batch of replication gives way to clients' writes until it is this late,
+const PATIENT_MS: u64 = 50;
+/// and waits for its room until it is this late.
 const LATE_MS_MAX: u64 = 400;
+/// For a sound disk it waits longer, since megabytes may be ahead of it. A little later its primary would begin a new session.
+const SOUND_LATE_MS_MAX: u64 = STALL_MS / 5 * 4;
 /// All writes that have waited for one key try again within this time.
 const RETRY_MS: u64 = 5;
 /// A larger write may claim more than compression keeps free.
@@ -207,9 +212,18 @@ impl Dispatcher<'_> {
         shard: &mut Shard,
         waiting: ConnectionId,
     ) -> bool {
-        let lags = shard.prepare_write(None, bytes, self.now()) > Lag::None;
-        let waits = (lags || self.memory.owes_room_to_flash()) && late_ms < LATE_MS_MAX;
+        let late_ms_max = match shard.prepare_write(None, bytes, self.now()) {
+            Lag::None if !self.memory.owes_room_to_flash() => 0,
+            Lag::Some if !self.memory.owes_room_to_flash() => PATIENT_MS,
+            _ => match &self.process.flash {
+                Some(flash) if flash.is_worth_waiting_for() => SOUND_LATE_MS_MAX,
+                _ => LATE_MS_MAX,
+            },
+        };
+        let waits = late_ms < late_ms_max;
         if waits {
+            // So the primary goes on waiting for this node.
+            self.report_backlog();
             self.wait(Wake::Disk, waiting);
         }
         waits

@@ -1,5 +1,6 @@
 //! The flash tier's file, and how well its disk works. docs/internals/flash.md has the whole tier.
 
+mod pace;
 mod queue;
 mod sync;
 
@@ -13,6 +14,7 @@ use fulmar_engine::flash::{FlashStats, Header, Log, LogConfig};
 use fulmar_engine::limits::DICTIONARY_BYTES_MAX;
 use fulmar_shard::{Account, Budget, Charge, Flash};
 
+use self::pace::Pace;
 pub(crate) use self::queue::{DiskQueue, Waiting};
 pub(crate) use self::sync::SnapshotSync;
 use crate::config::Config;
@@ -149,6 +151,7 @@ pub(crate) struct FlashFile {
 
 struct State {
     counts: DiskCounts,
+    pace: Pace,
     dictionaries: Charge,
     credited_at: Time,
     paused_until: Time,
@@ -174,6 +177,7 @@ impl FlashFile {
         });
         let state = State {
             counts: DiskCounts::default(),
+            pace: Pace::new(),
             dictionaries: Charge::new(Account::FlashFile, budget),
             credited_at: now,
             paused_until: now,
@@ -200,6 +204,13 @@ impl FlashFile {
         }
     }
 
+    /// Notes that a batch of replication would wait for the disk. False if that has been too slow lately.
+    pub(crate) fn is_worth_waiting_for(&self) -> bool {
+        let pace = &mut lock(&self.state).pace;
+        pace.is_awaited = true;
+        pace.is_sound()
+    }
+
     /// Allows the next writes.
     pub(crate) fn tick(&self, compresses: bool, stats: &FlashStats, now: Time) {
         self.tier.log.tick();
@@ -214,6 +225,8 @@ impl FlashFile {
         let ms = now
             .0
             .saturating_sub(std::mem::replace(&mut state.credited_at, now).0);
+        let written_bytes = state.counts.written_bytes;
+        state.pace.tick(written_bytes, ms);
         if now < state.paused_until {
             return;
         }

@@ -71,7 +71,13 @@ impl Shard {
         self.compress_for_write(Some(key), bytes, now) >= Some(Lag::Much)
     }
 
-    /// The same for a batch of items from another node or a snapshot. True if it should wait.
+    /// Whether so many bytes, stored in one step, could displace more than the write buffers of flash take.
+    pub fn outruns_flash(&mut self, bytes: usize) -> bool {
+        self.cache.trim_segments();
+        bytes > 0 && self.cache.outruns_flash(bytes)
+    }
+
+    /// [`prepare_write`](Self::prepare_write) for a batch of items from another node or a snapshot. True if it should wait.
     #[inline]
     pub fn batch_awaits_room(&mut self, now: Now) -> bool {
         self.checks_writes() && self.prepare_write(None, BATCH_BYTES, now) > Lag::None
