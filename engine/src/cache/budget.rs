@@ -295,6 +295,12 @@ impl Cache {
         self.lists.clock()
     }
 
+    /// The memory that writes have taken so far, whatever has become of it.
+    #[inline]
+    pub fn allocated_bytes_ever(&self) -> usize {
+        self.allocated_bytes
+    }
+
     /// Tells the cache the sum of [`used_bytes_ever`](Self::used_bytes_ever) over all caches of the process.
     pub fn observe_used_in_all(&mut self, bytes: u64) {
         self.lists.observe(bytes);

@@ -18,6 +18,7 @@ impl Cache {
     /// Allocates a chunk of `bin`, evicting if necessary.
     #[inline]
     pub(super) fn allocate(&mut self, bin: Bin) -> Result<Handle, StoreError> {
+        self.allocated_bytes += bin.chunk_bytes();
         if self.evacuation.is_some() && self.slab.free_chunks_count(bin) > 0 {
             self.evacuate_for(bin.chunk_bytes(), EVACUATED_BY_THE_WAY);
         }

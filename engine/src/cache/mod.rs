@@ -143,6 +143,8 @@ pub struct Cache {
     /// Counts items that have left or moved: tells whether a handle that was found before an allocation is
     /// still valid.
     handle_generation: u64,
+    /// The sum of all chunks so far.
+    allocated_bytes: usize,
     uncommitted_count: usize,
     compression: compress::Compression,
     flash: Option<Box<Tier>>,
@@ -241,6 +243,7 @@ impl Cache {
             held_at: None,
             expiry_paused_until: Time(0),
             handle_generation: 0,
+            allocated_bytes: 0,
             uncommitted_count: 0,
             compression: compress::Compression::default(),
             flash: None,

@@ -15,6 +15,7 @@ mod balancer;
 mod charge;
 mod claim;
 mod clients;
+mod headroom;
 mod held_changes;
 mod policy;
 mod room;
@@ -35,6 +36,7 @@ pub use self::charge::{Account, Buffer, Charge};
 pub use self::claim::Claim;
 use self::clients::ClientBytes;
 pub use self::clients::ClientCharge;
+pub(crate) use self::headroom::NextWrite;
 pub(crate) use self::held_changes::HeldChanges;
 pub use self::policy::{
     Denial, Input, OVERDRAFT_BYTES_MAX, Purpose, UNASKED_BYTES_MAX, Writes, share_reserve_bytes,

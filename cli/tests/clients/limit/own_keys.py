@@ -1,0 +1,33 @@
+"""On a full server, a transaction makes room with old keys, not with those that it has just written."""
+
+import os
+
+from checks import check
+from cluster import Cluster
+from harness import require
+from keeping.data import frames, send_all
+
+ONCE = {"shards": (1,), "only": "fulmar"}
+SCRIPT = "for _, key in ipairs(KEYS) do redis.call('SET', key, ARGV[1]) end"
+
+
+def writes(keys, value):
+    yield "MULTI", [("MULTI",), *(("SET", key, value) for key in keys), ("EXEC",)]
+    yield "hashes", [("MULTI",), *(("HSET", key, "field", value) for key in keys), ("EXEC",)]
+    yield "SETRANGE", [("MULTI",), *(("SETRANGE", key, len(value), "x") for key in keys), ("EXEC",)]
+    yield "MSET", [("MSET", *(word for key in keys for word in (key, value)))]
+    yield "a script", [("EVAL", SCRIPT, len(keys), *keys, value)]
+
+
+@check(timeout=120, **ONCE)
+def a_transaction_that_is_larger_than_its_shard_keeps_its_keys(context):
+    """Its keys have one hash tag, or the older keys have. Only in a cluster does a tag decide the shard."""
+    value = os.urandom(9_000)
+    with Cluster(context, 1, replicas=0, max_memory="64MiB", shards=8) as cluster, cluster.nodes[0].connect(60) as link:
+        for old, new in ("", "{new}"), ("{old}", ""):
+            keys = [f"{new}key:{number}" for number in range(1_200)]
+            for name, commands in writes(keys, value):
+                send_all(link, [("FLUSHALL",), *(("SET", f"{old}old:{number}", os.urandom(30_000)) for number in range(2_500))])
+                send_all(link, commands)
+                missing = list(frames(link, (("EXISTS", key) for key in keys))).count(b":0\r\n")
+                require(missing == 0, f"{name} has lost {missing} of {len(keys)} keys like {keys[0]}")
