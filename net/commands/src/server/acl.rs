@@ -30,7 +30,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("user command [argument]...")
         .docs("7.0.0", "O(rules)", "Tell whether a user would be allowed a command"),
     server(("acl|genpass", -2), Group::Server, SESSION, gen_pass)
-        .syntax("[length]")
+        .syntax("[bits]")
         .docs("6.0.0", "O(1)", "Make a random password"),
     server(("acl|getuser", 3), Group::Server, OPERATOR, |args| Ok(Command::Acl(AclCommand::GetUser { name: args[2] })))
         .syntax("user")
