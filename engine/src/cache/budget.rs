@@ -44,6 +44,8 @@ pub enum Need {
     Ahead,
     /// It would have to evict.
     Growth,
+    /// It would have to evict, and is in a [burst](Cache::is_in_burst).
+    Burst,
     /// It has nothing left to evict, and a write would fail.
     LastResort,
     /// The same for a share that can evict all of its items, and so gives the memory back when it is asked to.
@@ -295,12 +297,6 @@ impl Cache {
         self.lists.clock()
     }
 
-    /// The memory that writes have taken so far, whatever has become of it.
-    #[inline]
-    pub fn allocated_bytes_ever(&self) -> usize {
-        self.allocated_bytes
-    }
-
     /// Tells the cache the sum of [`used_bytes_ever`](Self::used_bytes_ever) over all caches of the process.
     pub fn observe_used_in_all(&mut self, bytes: u64) {
         self.lists.observe(bytes);
@@ -402,7 +398,7 @@ impl Cache {
     pub(super) fn continue_shrinking(&mut self) {
         for _ in 0..EVACUATED_CHUNKS_MAX {
             let is_done = !self.slab.is_over() || self.evacuation.is_some();
-            if is_done || !self.grow_limit(Need::Growth) && !self.evacuate_any() {
+            if is_done || !self.grow_before_evicting() && !self.evacuate_any() {
                 return;
             }
         }

@@ -21,8 +21,8 @@
 
 use crate::ShareId;
 use crate::attributes::Attributes;
+use crate::cache::Cache;
 use crate::cache::write::Resolved;
-use crate::cache::{Cache, Need};
 use crate::collection::tree::give_roots;
 use crate::error::StoreError;
 use crate::item::{Extensions, Layout, Meta, Parts, SEGMENT_HEADER_BYTES, Segments, segment_after};
@@ -539,8 +539,7 @@ impl Cache {
         self.slab.set_meta(segment, Meta::segment(0));
         self.mark_uncommitted(segment);
         // Start now, so that the next page is empty by the time that this one is full.
-        if self.evacuation.is_none() && !self.slab.has_free_page() && !self.grow_limit(Need::Growth)
-        {
+        if self.evacuation.is_none() && !self.slab.has_free_page() && !self.grow_before_evicting() {
             self.look_for_page(self.slab.bin_of(segment));
         }
         link_after(&mut self.slab, chain.segments.last, segment);

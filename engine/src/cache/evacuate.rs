@@ -15,6 +15,8 @@ use crate::slab::{Bin, Handle};
 
 /// Chunks that are prefetched together.
 const BATCH: usize = 16;
+/// The most items that a search for a page skips because of values that are arriving.
+const PINNED_SKIPS_MAX: usize = 4_096;
 
 /// A page that is being emptied.
 #[derive(Clone, Copy, Debug)]
@@ -235,11 +237,15 @@ impl Cache {
     }
 
     /// A chunk of an item near a list's tail, in a page without pinned chunks. The tail's own page
-    /// is often pinned, by the item that just took its first chunk: so look past one page.
+    /// is often pinned, by the item that just took its first chunk: so look past one page. Values that are arriving
+    /// have taken the places of the last victims, and pin more.
     fn unpinned_chunk(&self, list: ListId) -> Option<Handle> {
         let bin = list.bin();
         let mut at = self.lists.tail(list);
-        for _ in 0..EVICTION_SKIPS_MAX + bin.chunks_per_page() {
+        let arriving_count =
+            usize::try_from(self.stats.uncommitted_bytes).expect("64 bits") / bin.chunk_bytes();
+        let pinned_count = (arriving_count * bin.chunks_per_page()).min(PINNED_SKIPS_MAX);
+        for _ in 0..EVICTION_SKIPS_MAX + bin.chunks_per_page() + pinned_count {
             let handle = at?;
             if !self.slab.meta(handle).has(Meta::LEASED) {
                 let chunk = self.chunk_in_bin(handle, bin);

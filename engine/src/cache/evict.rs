@@ -4,11 +4,11 @@
 use crate::ShareId;
 use crate::cache::donor::{self, Candidates, Donor, Needy};
 use crate::cache::evacuate::Taker;
-use crate::cache::{Cache, End, Need};
+use crate::cache::{Cache, End};
 use crate::error::StoreError;
 use crate::limits::{
     DONORS_PER_LOOK_MAX, EVACUATED_AT_ONCE_BYTES, EVACUATED_BY_THE_WAY, EVACUATED_CHUNKS_MAX,
-    EVICTIONS_PER_LOOK, EVICTIONS_PER_SEARCH,
+    EVICTIONS_PER_LOOK, EVICTIONS_PER_SEARCH, PAGE_BYTES,
 };
 use crate::order::Queues;
 use crate::probe::{self, Evicted};
@@ -18,7 +18,7 @@ impl Cache {
     /// Allocates a chunk of `bin`, evicting if necessary.
     #[inline]
     pub(super) fn allocate(&mut self, bin: Bin) -> Result<Handle, StoreError> {
-        self.allocated_bytes += bin.chunk_bytes();
+        self.bursts.allocated_bytes += bin.chunk_bytes();
         if self.evacuation.is_some() && self.slab.free_chunks_count(bin) > 0 {
             self.evacuate_for(bin.chunk_bytes(), EVACUATED_BY_THE_WAY);
         }
@@ -31,6 +31,10 @@ impl Cache {
     /// The same for a bin whose pages are full.
     #[cold]
     fn allocate_in_full(&mut self, bin: Bin) -> Result<Handle, StoreError> {
+        // A first item of its size takes a whole page.
+        if self.slab.owned_count(bin) == 0 {
+            self.bursts.allocated_bytes += PAGE_BYTES - bin.chunk_bytes();
+        }
         if let bytes @ 1.. = self.slab.lacking_bytes_ahead() {
             self.grow_ahead(bytes);
         }
@@ -46,7 +50,7 @@ impl Cache {
     /// The same without a free page, and whatever the maximum of its share.
     #[cold]
     pub(super) fn allocate_by_evicting(&mut self, bin: Bin) -> Result<Handle, StoreError> {
-        while self.grow_limit(Need::Growth) {
+        while self.grow_before_evicting() {
             if let Some(handle) = self.slab.allocate(bin) {
                 return Ok(handle);
             }

@@ -26,12 +26,14 @@
 //! | `evacuate`, `donor` | pages that change hands: mechanism, policy |
 //! | `shares` | their limits and counters; items that change shares |
 //! | `budget` | the memory limit, reserved bytes |
+//! | `bursts` | whether it is about to evict what it has just stored |
 //! | `databases` | those beside the first: swap_databases, flush_database |
 //! | `flush`, `integrity` | flush, drop_range; check_integrity |
 
 mod attributes;
 mod backdate;
 mod budget;
+mod bursts;
 mod chain;
 mod collections;
 mod compress;
@@ -143,8 +145,7 @@ pub struct Cache {
     /// Counts items that have left or moved: tells whether a handle that was found before an allocation is
     /// still valid.
     handle_generation: u64,
-    /// The sum of all chunks so far.
-    allocated_bytes: usize,
+    bursts: bursts::Bursts,
     uncommitted_count: usize,
     compression: compress::Compression,
     flash: Option<Box<Tier>>,
@@ -243,7 +244,7 @@ impl Cache {
             held_at: None,
             expiry_paused_until: Time(0),
             handle_generation: 0,
-            allocated_bytes: 0,
+            bursts: bursts::Bursts::default(),
             uncommitted_count: 0,
             compression: compress::Compression::default(),
             flash: None,

@@ -1,7 +1,7 @@
 //! Writing whole values, and deleting.
 
 use crate::attributes::Attributes;
-use crate::cache::{Cache, Need};
+use crate::cache::Cache;
 use crate::error::StoreError;
 use crate::index::Full;
 use crate::item::{Extensions, Layout, Meta, Stored};
@@ -316,7 +316,7 @@ impl Cache {
         self.pin_item(handle);
         let mut entered = Err(Full);
         while entered.is_err()
-            && (self.grow_limit(Need::Growth) || self.find_any_room(self.share_of(key)))
+            && (self.grow_before_evicting() || self.find_any_room(self.share_of(key)))
         {
             entered = self
                 .index

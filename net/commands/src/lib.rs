@@ -36,5 +36,5 @@ pub use route::{Route, route};
 pub use scratch::{Exported, Scratch};
 pub use sliced_command::{SLICE_KEYS, SlicedCommand};
 pub use transaction::{
-    Leftovers, QUEUE_BYTES_MAX, QUEUE_COMMANDS_MAX, Replay, Transaction, WATCHES_MAX, keep_headroom,
+    Leftovers, QUEUE_BYTES_MAX, QUEUE_COMMANDS_MAX, Replay, Transaction, WATCHES_MAX,
 };

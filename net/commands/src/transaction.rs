@@ -87,15 +87,6 @@ pub trait Replay<Shards> {
     fn count(&mut self, id: CommandId, outcome: Outcome, reply: &dyn ValueSink);
 }
 
-/// To be called before each command of a transaction or script, so that it evicts none of the earlier ones' keys.
-#[inline]
-pub fn keep_headroom(spec: &CommandSpec, args: &[&[u8]], shards: &mut dyn ShardSet, now: Now) {
-    if spec.is_write() && spec.scope == Scope::Keys {
-        let bytes = args.iter().map(|arg| arg.len()).sum();
-        Keyspace::new(shards, now).keep_headroom_of_part(spec.keys_in(args), bytes);
-    }
-}
-
 /// One client's transaction: open between MULTI and EXEC or DISCARD.
 #[derive(Debug, Default)]
 pub struct Transaction {
@@ -680,7 +671,6 @@ impl Transaction {
                     Err(error) => fail(&error, reply),
                 },
                 (Ok(()), _) => {
-                    keep_headroom(queued.spec, &args, shards, now);
                     let is_ready = replay.prepare(queued.spec, &args, shards, now);
                     let mut outcome = match is_ready {
                         true => execute(queued.spec, &argv, chains, shards, now, reply),

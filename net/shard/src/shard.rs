@@ -67,8 +67,6 @@ pub struct Shard {
     pub(crate) memcached_counts: MemcachedCounts,
     pub(crate) expired_fields: u64,
     pub(crate) changes_count: u64,
-    /// What its engine had [allocated](Cache::allocated_bytes_ever) when the last command, script or transaction began.
-    pub(crate) command_began_at: usize,
     /// A flush has emptied it since its core last looked.
     pub was_emptied: bool,
     pub(crate) swaps_count: u32,
@@ -144,7 +142,6 @@ impl Shard {
             memcached_counts: MemcachedCounts::default(),
             expired_fields: 0,
             changes_count: 0,
-            command_began_at: 0,
             was_emptied: false,
             swaps_count: 0,
             writes_paused_since: Time(0),

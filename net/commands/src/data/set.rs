@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
@@ -277,10 +276,6 @@ impl Pairs {
 
     fn store(&self, call: &mut Call<'_>, condition: Condition, expiry: Expiry) -> Replied {
         let _claim = call.keys.claim_for(self.keys(call.args), call.args)?;
-        let bytes = call.args.iter().map(|arg| arg.len()).sum();
-        if bytes >= PAGE_BYTES / 2 {
-            call.keys.keep_headroom(self.keys(call.args), bytes);
-        }
         let mut position = self.0.start - 1;
         call.keys.try_for_each(self.keys(call.args), |mut entry| {
             position += 2;

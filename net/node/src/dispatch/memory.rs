@@ -6,7 +6,6 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_cluster::ShardIndex;
-use fulmar_cluster::replication::limits::BATCH_BYTES_MAX;
 use fulmar_engine::Time;
 use fulmar_shard::{Account, Charge, ClientCharge, OVERDRAFT_BYTES_MAX, Shortage};
 
@@ -164,11 +163,11 @@ impl<'n> Memory<'n> {
         }
     }
 
-    /// Whether values have yet to go to flash for the buffers, such as those of held changes. If so, this core sees to it.
-    pub(super) fn owes_room_to_flash(&mut self) -> bool {
+    /// Whether over so many bytes of values have yet to go to flash for the buffers, such as those of held changes. If so, this core sees to it.
+    pub(super) fn owes_room_to_flash(&mut self, bytes: usize) -> bool {
         let budget = &self.process.budget;
         let owes = self.process.flash.is_some()
-            && budget.overdraft_bytes() > BATCH_BYTES_MAX
+            && budget.overdraft_bytes() > bytes
             && budget.can_cover_buffers();
         self.is_short |= owes;
         owes
@@ -190,10 +189,9 @@ impl<'n> Memory<'n> {
         let budget = &self.process.budget;
         let owes = self.is_short && budget.available() < -budget.loan_bytes().cast_signed();
         self.is_waiting = owes && self.process.flash.is_some() && budget.awaits_flash(&mut ());
-        self.is_short = self.is_waiting
-            || owes
-                && budget.make_room(-budget.loan_bytes().cast_signed(), PAGES_PER_TURN, &mut ())
-                    == Err(Shortage::Shrinking);
+        let made = (owes && !self.is_waiting).then(|| budget.cover_buffers(PAGES_PER_TURN));
+        self.is_waiting |= made == Some(Err(Shortage::Busy));
+        self.is_short = self.is_waiting || made == Some(Err(Shortage::Shrinking));
     }
 
     /// To be called before a connection's commands, while no token is held.
@@ -202,6 +200,7 @@ impl<'n> Memory<'n> {
         let budget = &self.process.budget;
         budget.settle(&mut ());
         budget.collect_unused(&mut ());
+        budget.repay_bursts(&mut ());
         if self.is_short {
             self.limit_overdraft();
         }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use fulmar_cluster::replication::limits::STALL_MS;
+use fulmar_cluster::replication::limits::{BATCH_BYTES_MAX, STALL_MS};
 use fulmar_commands::table::{CommandId, Flags, Scope};
 use fulmar_engine::{Database, Key, Lag, ShareSet, Time};
-use fulmar_shard::{Now, Shard, ShardIndex, ShardMask};
+use fulmar_shard::{Now, OVERDRAFT_BYTES_MAX, Shard, ShardIndex, ShardMask};
 
 use super::Dispatcher;
 use super::halt::{Attempt, Event};
@@ -212,13 +212,23 @@ impl Dispatcher<'_> {
         shard: &mut Shard,
         waiting: ConnectionId,
     ) -> bool {
-        let late_ms_max = match shard.prepare_write(None, bytes, self.now()) {
-            Lag::None if !self.memory.owes_room_to_flash() => 0,
-            Lag::Some if !self.memory.owes_room_to_flash() => PATIENT_MS,
-            _ => match &self.process.flash {
-                Some(flash) if flash.is_worth_waiting_for() => SOUND_LATE_MS_MAX,
-                _ => LATE_MS_MAX,
-            },
+        let lag = shard.prepare_write(None, bytes, self.now());
+        let owes = self.memory.owes_room_to_flash(BATCH_BYTES_MAX);
+        self.holds_replication(if owes { Lag::Much } else { lag }, late_ms, waiting)
+    }
+
+    /// The same before a batch is added to its cut. More buffers would make their room at once, whatever the disk does.
+    pub(crate) fn holds_part_of_cut(&mut self, late_ms: u64, waiting: ConnectionId) -> bool {
+        self.memory.owes_room_to_flash(OVERDRAFT_BYTES_MAX / 2)
+            && self.holds_replication(Lag::Much, late_ms, waiting)
+    }
+
+    fn holds_replication(&mut self, lag: Lag, late_ms: u64, waiting: ConnectionId) -> bool {
+        let late_ms_max = match (lag, &self.process.flash) {
+            (Lag::None, _) => 0,
+            (Lag::Some, _) => PATIENT_MS,
+            (_, Some(flash)) if flash.is_worth_waiting_for() => SOUND_LATE_MS_MAX,
+            _ => LATE_MS_MAX,
         };
         let waits = late_ms < late_ms_max;
         if waits {

@@ -294,6 +294,7 @@ impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
                 .tokens
                 .for_each(|shard| shard.leave_untouched(spec.id != CommandId::TOUCH));
         }
+        self.dispatcher.process().budget.repay_bursts(shards);
         spec.scope == Scope::Script || shards.fetch_missing(spec, args, now.time) == Fetched::All
     }
 

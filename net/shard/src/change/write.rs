@@ -76,7 +76,6 @@ impl Shard {
     /// Emits [`Change::Boundary`]. To be called before each command, script or transaction that writes.
     #[inline]
     pub fn begin_command(&mut self, now: Now) {
-        self.command_began_at = self.cache.allocated_bytes_ever();
         self.emit(|| Change::Boundary, now);
     }
 

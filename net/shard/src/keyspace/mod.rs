@@ -23,15 +23,13 @@ pub(crate) use kept_reads::KeptReads;
 pub use kept_reads::PartWriter;
 pub use long_read::{ElementWriter, LongRead};
 pub use range_scan::RangeCursor;
-use smallvec::SmallVec;
 pub(crate) use steps::WORK_BYTES;
 pub use steps::{Builder, Target};
 pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
 
-use crate::memory::NextWrite;
 use crate::{
     Account, Charge, Claim, Content, KeyEvent, LEASED_BYTES_MIN, Now, PREFETCH_KEYS_MAX,
-    PrefetchBatch, Purpose, Shard, ShardIndex, ShardMask, ShardSet, StagedChain, Writes,
+    PrefetchBatch, Purpose, ShardSet, StagedChain, Writes,
 };
 
 /// The keys of the shards that are held, in their selected database and at one time.
@@ -118,6 +116,14 @@ impl<'s> Keyspace<'s> {
             }
             if placed.keys().len() < PREFETCH_KEYS_MAX {
                 return Ok(());
+            }
+            if let Some(budget) = self
+                .shards
+                .budget()
+                .filter(|one| one.has_burst_debt())
+                .cloned()
+            {
+                budget.repay_bursts(self.shards);
             }
         }
     }
@@ -254,45 +260,6 @@ impl<'s> Keyspace<'s> {
     ) -> Result<Claim, CommandError> {
         let shares = self.shards.shares_of(&mut keys.into_iter());
         self.claim(shares, args.iter().map(|arg| arg.len()))
-    }
-
-    /// Makes sure that a write of so many bytes to these keys evicts none of the keys that it writes.
-    #[inline]
-    pub fn keep_headroom<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>, bytes: usize) {
-        self.keep_headroom_behind(|_| 0, keys, bytes);
-    }
-
-    /// The same for a part of a script or transaction, whose earlier keys must stay too.
-    #[inline]
-    pub fn keep_headroom_of_part<'k>(
-        &mut self,
-        keys: impl Iterator<Item = &'k [u8]>,
-        bytes: usize,
-    ) {
-        let stored = |shard: &Shard| shard.cache.allocated_bytes_ever() - shard.command_began_at;
-        self.keep_headroom_behind(stored, keys, bytes);
-    }
-
-    #[inline]
-    fn keep_headroom_behind<'k>(
-        &mut self,
-        own_bytes_in: impl Fn(&Shard) -> usize,
-        keys: impl Iterator<Item = &'k [u8]>,
-        bytes: usize,
-    ) {
-        let budget = self.shards.budget();
-        let Some(budget) = budget.filter(|one| one.may_lack_headroom(bytes)).cloned() else {
-            return;
-        };
-        let places: ShardMask = keys.map(|key| self.shards.place(key).0).collect();
-        let next_bytes = bytes / places.iter().count().max(1);
-        let write_at = |place| NextWrite {
-            place,
-            own_bytes: own_bytes_in(self.shards.at(place)),
-            next_bytes,
-        };
-        let writes: SmallVec<[_; 4]> = places.iter().map(ShardIndex::index).map(write_at).collect();
-        budget.keep_headroom(&writes, self.shards);
     }
 
     /// Gives another key the value and the deadline of `from`, which is deleted if there is an event for its leaving.

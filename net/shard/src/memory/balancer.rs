@@ -109,6 +109,7 @@ impl Balancer {
                     limit_of(cache).clamp(even_bytes, self.budget.limit().max(even_bytes)),
                 );
                 cache.observe_used_in_all(in_all);
+                cache.begin_burst_period();
                 self.budget.observe(place, cache);
                 if !self.budget.is_deferring() {
                     self.shares.visit(place, cache);

@@ -12,10 +12,10 @@
 
 mod balance;
 mod balancer;
+mod bursts;
 mod charge;
 mod claim;
 mod clients;
-mod headroom;
 mod held_changes;
 mod policy;
 mod room;
@@ -36,7 +36,6 @@ pub use self::charge::{Account, Buffer, Charge};
 pub use self::claim::Claim;
 use self::clients::ClientBytes;
 pub use self::clients::ClientCharge;
-pub(crate) use self::headroom::NextWrite;
 pub(crate) use self::held_changes::HeldChanges;
 pub use self::policy::{
     Denial, Input, OVERDRAFT_BYTES_MAX, Purpose, UNASKED_BYTES_MAX, Writes, share_reserve_bytes,
@@ -90,6 +89,10 @@ pub struct Budget {
     unused: Box<[AtomicUsize]>,
     /// What each shard could evict then.
     evictable: Box<[AtomicUsize]>,
+    /// Which were calm then, and have not been in a burst since.
+    are_calm: Box<[AtomicBool]>,
+    /// A shard in a burst has not got its memory from the others.
+    has_burst_debt: AtomicBool,
     claimed: AtomicUsize,
     /// For each shard, the claims that include it.
     claims: Box<[AtomicUsize]>,
@@ -122,6 +125,8 @@ impl Budget {
             division: Division::new(),
             given_shares: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             has_unused: AtomicBool::new(false),
+            are_calm: (0..shards_count).map(|_| AtomicBool::new(true)).collect(),
+            has_burst_debt: AtomicBool::new(false),
             claimed: AtomicUsize::new(0),
             unused: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             evictable: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),

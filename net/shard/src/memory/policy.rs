@@ -12,6 +12,8 @@ use crate::Bug;
 
 /// Buffers may take this much for which the items have not made room yet. It is a part of the process's fixed base.
 pub const OVERDRAFT_BYTES_MAX: usize = 8 << 20;
+/// Shards in a [burst](super::bursts) may owe so much of the base beside that.
+pub(super) const BURST_DEBT_BYTES_MAX: usize = 4 << 20;
 /// Long replies may take this much of the base, with one, two, or more shards. The items never make room for that.
 const LOANS_BYTES_MAX: [usize; 3] = [8 << 20, 12 << 20, 16 << 20];
 /// What is left of the overdraft beside a whole loan.

@@ -61,6 +61,7 @@ impl Budget {
     pub(crate) fn observe(&self, place: usize, cache: &Cache) {
         self.unused[place].store(cache.unused_bytes(), Relaxed);
         self.evictable[place].store(cache.evictable_bytes(), Relaxed);
+        self.are_calm[place].store(cache.is_calm(), Relaxed);
     }
 
     /// What is available or unused in the shards. It looks no further once it has found `wanted`.
@@ -137,6 +138,17 @@ impl Budget {
         pages_max: usize,
         held: &mut dyn Held,
     ) -> Result<(), Shortage> {
+        self.make_room_among(&|_| true, wanted, pages_max, held)
+    }
+
+    /// The same with only some of the shards. The others count as busy.
+    pub(super) fn make_room_among(
+        &self,
+        may_give: &dyn Fn(&Cache) -> bool,
+        wanted: isize,
+        pages_max: usize,
+        held: &mut dyn Held,
+    ) -> Result<(), Shortage> {
         let lacking = || (wanted - self.available()).max(0).unsigned_abs();
         let take_free = |cache: &mut Cache| {
             let bytes = cache.give_up(lacking());
@@ -152,15 +164,17 @@ impl Budget {
             by_age.clear();
             for place in (0..self.shards_count()).filter(|place| !exhausted.contains(place)) {
                 self.with(place, held, |cache| {
-                    has_taken |= take_free(cache);
-                    by_age.push((cache.oldest_idle_bytes(), place));
+                    if may_give(cache) {
+                        has_taken |= take_free(cache);
+                        by_age.push((cache.is_calm(), cache.oldest_idle_bytes(), place));
+                    }
                 });
             }
             if has_taken {
                 pages_left -= 1;
                 continue;
             }
-            let Some(&(_, oldest)) = by_age.iter().max() else {
+            let Some(&(.., oldest)) = by_age.iter().max() else {
                 return Err(if exhausted.len() == self.shards_count() {
                     Shortage::Full
                 } else {
@@ -258,10 +272,19 @@ impl Supply for ShardSupply {
     fn take(&mut self, bytes_max: usize, need: Need) -> usize {
         let budget = &*self.budget;
         let floor = (budget.reserve_bytes() + budget.claimed.load(Relaxed)).cast_signed();
+        let bytes = PAGE_BYTES.min(bytes_max);
         match need {
             // Otherwise the first shards would keep what the others need for their items.
             Need::Ahead if bytes_max > budget.part_of(self.free_bytes()) => return 0,
             Need::Ahead | Need::Growth => return budget.take(bytes_max, floor),
+            Need::Burst => {
+                return budget.help_burst(self.place).map_or(0, |debt_bytes| {
+                    budget.take(
+                        bytes,
+                        floor - (budget.passing_bytes() + debt_bytes).cast_signed(),
+                    )
+                });
+            }
             Need::LastResort | Need::Loan | Need::Minimum => {}
         }
         let buffers = budget.passing_bytes().cast_signed();
@@ -269,7 +292,6 @@ impl Supply for ShardSupply {
         if made == Err(Shortage::Busy) && need != Need::LastResort {
             budget.division.is_unsettled.store(true, Relaxed);
         }
-        let bytes = PAGE_BYTES.min(bytes_max);
         if budget.take_credit(self.place, bytes) {
             return bytes;
         }

@@ -6,7 +6,7 @@ use fulmar_commands::server::ConnectionCommand;
 use fulmar_commands::table::{
     CommandId, CommandSpec, Flags, Handler, Scope, lookup, reply_command, reply_help,
 };
-use fulmar_commands::{execute, keep_headroom, listed_pattern};
+use fulmar_commands::{execute, listed_pattern};
 use fulmar_engine::{Key, Time};
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
@@ -236,7 +236,7 @@ impl Caller<'_, '_, '_> {
         {
             return Err(Stop::Wait);
         }
-        keep_headroom(spec, args, self.shards, self.now);
+        process.budget.repay_bursts(self.shards);
         if let Some(flash) = &process.flash {
             match flash.tier.fetch_late(
                 &self.shards.stubs_of(spec, args),

@@ -63,6 +63,10 @@ impl InboundNodeSession {
             return Some(Stop::Wait);
         }
         if let Some(cut) = &mut self.cut {
+            if context.dispatcher.holds_part_of_cut(late_ms, context.id) {
+                self.lateness.note_held(context.now());
+                return Some(Stop::Wait);
+            }
             let (header, sent_ms) = (
                 header_of(&mut input, proven, context),
                 context.now().0.saturating_sub(late_ms),

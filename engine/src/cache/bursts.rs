@@ -1,0 +1,48 @@
+//! A cache in a *burst* has lately stored more than half of all that it could evict. It would soon evict these new items too, so it
+//! first asks its [supply](super::Supply) for the memory of other caches.
+
+use crate::cache::{Cache, Need};
+
+#[derive(Default)]
+pub(super) struct Bursts {
+    /// The memory that writes have taken so far.
+    pub(super) allocated_bytes: usize,
+    /// That sum at the last period's start and at this one's, without the values that were still arriving.
+    period_starts: [usize; 2],
+    /// At this period's start.
+    evictable_bytes: usize,
+}
+
+impl Cache {
+    /// From now on, only the writes since the last call count towards a burst.
+    pub fn begin_burst_period(&mut self) {
+        let arriving = usize::try_from(self.stats.uncommitted_bytes).expect("64 bits");
+        let evictable_bytes = self.evictable_bytes();
+        let bursts = &mut self.bursts;
+        let start = bursts.allocated_bytes.saturating_sub(arriving);
+        bursts.period_starts = [bursts.period_starts[1].min(start), start];
+        bursts.evictable_bytes = evictable_bytes;
+    }
+
+    /// Whether it has few items left that are older than its last writes.
+    #[inline]
+    pub fn is_in_burst(&self) -> bool {
+        let items_bytes =
+            usize::try_from(self.stats.key_bytes + self.stats.value_bytes).expect("64 bits");
+        let new_bytes = self.bursts.allocated_bytes - self.bursts.period_starts[0];
+        // Values that are still arriving keep their neighbours from being evicted: two for each long segment.
+        let pinned_bytes = 2 * usize::try_from(self.stats.uncommitted_bytes).expect("64 bits");
+        new_bytes + pinned_bytes > items_bytes.min(self.bursts.evictable_bytes) / 2
+    }
+
+    /// Raises the limit with free memory, or in a burst with that of other caches. False if a write has to evict.
+    pub(super) fn grow_before_evicting(&mut self) -> bool {
+        self.grow_limit(Need::Growth) || self.is_in_burst() && self.grow_limit(Need::Burst)
+    }
+
+    /// Whether it should give memory to a cache in a burst. With many stubs, that would cost it the keys of values on flash.
+    pub fn is_calm(&self) -> bool {
+        let has_many_stubs = |share| self.slab.has_many_stubs(share);
+        !(self.is_in_burst() || self.flash.is_some() && self.lists.shares().any(has_many_stubs))
+    }
+}

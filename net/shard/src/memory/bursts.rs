@@ -1,0 +1,82 @@
+//! Gives a shard in a [burst](Cache::is_in_burst) the memory of the others, so that it does not evict what it has just stored.
+//!
+//! The [balancer](super::Balancer) is too slow for that, and can't act within a transaction at all. The other shards may be in
+//! use, so the shard can also borrow. They repay that between their commands.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use fulmar_engine::Cache;
+use fulmar_engine::limits::PAGE_BYTES;
+
+use super::policy::BURST_DEBT_BYTES_MAX;
+use super::room::PAGES_PER_STEP;
+use super::{Budget, Held, Shortage};
+
+impl Budget {
+    /// Prepares a page for the shard at `place`. Returns how much it may borrow; `None` if no other shard has older items.
+    pub(super) fn help_burst(&self, place: usize) -> Option<usize> {
+        if self.are_calm[place].load(Relaxed) {
+            self.are_calm[place].store(false, Relaxed);
+        }
+        let older_bytes = self.calm_bytes();
+        if older_bytes == 0 {
+            return None;
+        }
+        if self.take_from_calm(PAGE_BYTES, &mut ()) {
+            return Some(0);
+        }
+        self.has_burst_debt.store(true, Relaxed);
+        // A debt could take the memory that claims count on.
+        Some(usize::from(!self.needs_claims()) * BURST_DEBT_BYTES_MAX.min(older_bytes))
+    }
+
+    #[inline]
+    pub(crate) fn has_burst_debt(&self) -> bool {
+        self.has_burst_debt.load(Relaxed)
+    }
+
+    /// To be called between writes, also within a transaction.
+    #[inline]
+    pub fn repay_bursts(&self, held: &mut dyn Held) {
+        if self.has_burst_debt() {
+            self.repay(held);
+        }
+    }
+
+    #[cold]
+    fn repay(&self, held: &mut dyn Held) {
+        // The next writes may have nothing to borrow, so there is a margin for them.
+        self.take_from_calm(PAGES_PER_STEP * PAGE_BYTES, held);
+        if self.available() + self.passing_bytes().cast_signed() >= 0 {
+            self.has_burst_debt.store(false, Relaxed);
+        }
+    }
+
+    /// Takes a step to make room for the buffers. That can wait for a shard that is in use, rather than cost another its new items.
+    ///
+    /// # Errors
+    /// There is less.
+    pub fn cover_buffers(&self, pages_max: usize) -> Result<(), Shortage> {
+        let wanted = -self.loan_bytes().cast_signed();
+        let can_wait = self.calm_bytes() > (wanted - self.available()).max(0).unsigned_abs();
+        let may_give = |cache: &Cache| !can_wait || cache.is_calm();
+        self.make_room_among(&may_give, wanted, pages_max, &mut ())
+    }
+
+    /// What the [calm](Cache::is_calm) shards could evict at the last tick.
+    fn calm_bytes(&self) -> usize {
+        let calm = (self.evictable.iter().zip(&self.are_calm))
+            .filter(|(_, is_calm)| is_calm.load(Relaxed));
+        calm.map(|(bytes, _)| bytes.load(Relaxed)).sum()
+    }
+
+    /// Has the calm shards free so many bytes beyond the debt. False if they can't now.
+    fn take_from_calm(&self, bytes: usize, held: &mut dyn Held) -> bool {
+        let wanted = bytes.cast_signed() - self.passing_bytes().cast_signed();
+        let may_give = |cache: &Cache| cache.is_calm() && !cache.awaits_flash();
+        // After the limit was lowered, the items owe more than any burst.
+        let wanted = wanted.min(self.available() + (BURST_DEBT_BYTES_MAX + bytes).cast_signed());
+        self.make_room_among(&may_give, wanted, usize::MAX, held)
+            .is_ok()
+    }
+}
