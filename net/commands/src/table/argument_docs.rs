@@ -117,7 +117,7 @@ fn kind_of(name: &str) -> &'static str {
         "pattern" => "pattern",
         "unix-seconds" | "unix-milliseconds" => "unix-time",
         "number" | "score" | "weight" | "timeout" | "longitude" | "latitude" | "distance" => "double",
-        "integer" | "count" | "index" | "start" | "stop" | "length" | "seconds" | "milliseconds" | "timeout-ms" | "idle-ms"
+        "integer" | "count" | "index" | "start" | "stop" | "length" | "bits" | "seconds" | "milliseconds" | "timeout-ms" | "idle-ms"
         | "numkeys" | "numfields" | "numids" | "cursor" | "database" | "slot" | "client-id" | "protocol" => "integer",
         _ => "string",
     }

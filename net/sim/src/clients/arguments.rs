@@ -97,8 +97,8 @@ impl Generator<'_> {
                 &["a", "b", "c", "1", "22"]
             }
             "group" | "consumer" | "channel" => &["one", "two"],
-            "count" | "length" | "flags" | "owner" | "version" | "slot" | "sequence" | "age"
-            | "range" | "epoch" => &["1", "2", "3", "20"],
+            "count" | "length" | "bits" | "flags" | "owner" | "version" | "slot" | "sequence"
+            | "age" | "range" | "epoch" => &["1", "2", "3", "20"],
             "offset" => &["0", "1", "2", "7", "30000"],
             "index" | "start" | "stop" | "integer" => &["0", "1", "2", "7", "-1", "-2"],
             "number" | "score" | "weight" => &["0", "1", "2", "-7", "1.5"],
