@@ -64,7 +64,7 @@ pub(crate) struct Saver {
     /// Large items whose deadlines have changed since they were visited.
     redated: BTreeSet<(Label, Vec<u8>)>,
     redated_bytes: usize,
-    /// Items whose last edits are written, but not the stamps that they have got for these.
+    /// Items whose last edits are written, but not the stamps that they have got for these. Each step empties it.
     unstamped: BTreeSet<(Label, Vec<u8>)>,
     uses_count: u64,
     /// The large values that were stored meanwhile, as far as no longer steps have made up for them.
