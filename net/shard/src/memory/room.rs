@@ -184,8 +184,9 @@ impl Budget {
             let pages_count = pages_left
                 .min(PAGES_PER_STEP)
                 .min(lacking().div_ceil(PAGE_BYTES));
+            // One long victim frees many pages.
             let empty = |cache: &mut Cache| {
-                (0..pages_count).all(|_| {
+                (0..pages_count).take_while(|_| lacking() > 0).all(|_| {
                     cache.empty_page() && (take_free(cache) || cache.evictable_bytes() > 0)
                 })
             };
