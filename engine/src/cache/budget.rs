@@ -10,6 +10,7 @@
 //! When the other terms on the right side grow, there are fewer pages: free ones go back to the system first,
 //! then eviction empties whole ones. A cache with a [`Supply`] first tries to raise its limit.
 
+use crate::ShareId;
 use crate::cache::Cache;
 use crate::cache::shares::Ledger;
 use crate::config::{Config, ConfigError, PAGES_COUNT_MIN};
@@ -35,6 +36,11 @@ pub trait Supply: Send {
 
     /// Whether the cache's present writes may use the reserves of shares.
     fn has_claim(&self) -> bool;
+
+    /// Whether a share may exceed its maximum by another page, until the supply has evicted that share's oldest items.
+    fn lend_to(&mut self, _share: ShareId) -> bool {
+        false
+    }
 }
 
 /// Why a cache asks for memory.

@@ -1,6 +1,7 @@
 //! A cache in a *burst* has lately stored more than half of all that it could evict. It would soon evict these new items too, so it
 //! first asks its [supply](super::Supply) for the memory of other caches.
 
+use crate::ShareId;
 use crate::cache::{Cache, Need};
 
 #[derive(Default)]
@@ -16,8 +17,7 @@ pub(super) struct Bursts {
 impl Cache {
     /// From now on, only the writes since the last call count towards a burst.
     pub fn begin_burst_period(&mut self) {
-        let arriving = usize::try_from(self.stats.uncommitted_bytes).expect("64 bits");
-        let evictable_bytes = self.evictable_bytes();
+        let (arriving, evictable_bytes) = (self.arriving_bytes(), self.evictable_bytes());
         let bursts = &mut self.bursts;
         let start = bursts.allocated_bytes.saturating_sub(arriving);
         bursts.period_starts = [bursts.period_starts[1].min(start), start];
@@ -29,10 +29,26 @@ impl Cache {
     pub fn is_in_burst(&self) -> bool {
         let items_bytes =
             usize::try_from(self.stats.key_bytes + self.stats.value_bytes).expect("64 bits");
+        self.is_burst_among(items_bytes.min(self.bursts.evictable_bytes))
+    }
+
+    /// Whether a share at its maximum gets another page, for which it gives up its oldest items in any cache.
+    pub(super) fn borrows_for(&mut self, share: ShareId) -> bool {
+        self.policies[share.index()].may_lose(false)
+            && self.is_burst_among(self.evictable_bytes_of(share))
+            && (self.supply.as_mut()).is_some_and(|supply| supply.lend_to(share))
+    }
+
+    #[inline]
+    fn is_burst_among(&self, bytes: usize) -> bool {
         let new_bytes = self.bursts.allocated_bytes - self.bursts.period_starts[0];
         // Values that are still arriving keep their neighbours from being evicted: two for each long segment.
-        let pinned_bytes = 2 * usize::try_from(self.stats.uncommitted_bytes).expect("64 bits");
-        new_bytes + pinned_bytes > items_bytes.min(self.bursts.evictable_bytes) / 2
+        new_bytes + 2 * self.arriving_bytes() > bytes / 2
+    }
+
+    /// The memory of the values that are not committed yet.
+    pub(super) fn arriving_bytes(&self) -> usize {
+        usize::try_from(self.stats.uncommitted_bytes).expect("64 bits")
     }
 
     /// Raises the limit with free memory, or in a burst with that of other caches. False if a write has to evict.

@@ -242,8 +242,7 @@ impl Cache {
     fn unpinned_chunk(&self, list: ListId) -> Option<Handle> {
         let bin = list.bin();
         let mut at = self.lists.tail(list);
-        let arriving_count =
-            usize::try_from(self.stats.uncommitted_bytes).expect("64 bits") / bin.chunk_bytes();
+        let arriving_count = self.arriving_bytes() / bin.chunk_bytes();
         let pinned_count = (arriving_count * bin.chunks_per_page()).min(PINNED_SKIPS_MAX);
         for _ in 0..EVICTION_SKIPS_MAX + bin.chunks_per_page() + pinned_count {
             let handle = at?;

@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 pub use self::id::{ShareId, ShareSet};
 use self::prefix::{Prefix, first_word};
 pub(crate) use self::usage::Strays;
-pub use self::usage::Usage;
+pub use self::usage::{KeptRoom, Usage};
 use crate::limits::{DATABASES_COUNT_MAX, SHARES_MAX};
 use crate::{Database, Eviction};
 

@@ -25,20 +25,29 @@ def writes(keys, value):
     yield "a script", [("EVAL", SCRIPT, len(keys), *keys, value)]
 
 
-@check(timeout=120, **ONCE)
-def a_transaction_that_is_larger_than_its_shard_keeps_its_keys(context):
-    """Its keys have one hash tag, or the older keys have. Only in a cluster does a tag decide the shard."""
+def keeps_own_keys(context, **flags):
+    """The new keys have one hash tag, or the older keys have. Only in a cluster does a tag decide the shard."""
     value = os.urandom(9_000)
-    with Cluster(context, 1, replicas=0, max_memory="64MiB", shards=8) as cluster, cluster.nodes[0].connect(60) as link:
+    with Cluster(context, 1, replicas=0, shards=8, **flags) as cluster, cluster.nodes[0].connect(60) as link:
         for old, new in ("", "{new}"), ("{old}", ""):
-            keys = [f"{new}key:{number}" for number in range(1_200)]
+            keys = [f"app:{new}key:{number}" for number in range(1_200)]
             for name, commands in writes(keys, value):
-                send_all(link, [("FLUSHALL",), *(("SET", f"{old}old:{number}", os.urandom(30_000)) for number in range(2_500))])
+                send_all(link, [("FLUSHALL",), *(("SET", f"app:{old}old:{number}", os.urandom(30_000)) for number in range(2_500))])
                 # Keys of the last 0.2 s count as new too.
                 time.sleep(0.4)
                 send_all(link, commands)
                 missing = list(frames(link, (("EXISTS", key) for key in keys))).count(b":0\r\n")
                 require(missing == 0, f"{name} has lost {missing} of {len(keys)} keys like {keys[0]}")
+
+
+@check(timeout=120, **ONCE)
+def a_transaction_that_is_larger_than_its_shard_keeps_its_keys(context):
+    keeps_own_keys(context, max_memory="64MiB")
+
+
+@check(timeout=120, **ONCE)
+def a_transaction_in_a_full_share_keeps_its_keys(context):
+    keeps_own_keys(context, max_memory="256MiB", shares="app PREFIX app: MAX 64MiB")
 
 
 @check(timeout=120, **ONCE)

@@ -138,7 +138,10 @@ impl Cache {
 
     /// Makes room for a bin whose pages are full, if its share is below its minimum or at its maximum.
     pub(in crate::cache) fn apply_limits(&mut self, bin: Bin) -> Result<(), StoreError> {
-        if self.is_at_maximum(bin.share) && !self.compression.is_shrinking {
+        if self.is_at_maximum(bin.share)
+            && !self.compression.is_shrinking
+            && !self.borrows_for(bin.share)
+        {
             return self.make_room_within(bin);
         }
         while self.is_below_minimum(bin.share) && self.slab.free_chunks_count(bin) == 0 {

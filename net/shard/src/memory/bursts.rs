@@ -1,14 +1,14 @@
 //! Gives a shard in a [burst](Cache::is_in_burst) the memory of the others, so that it does not evict what it has just stored.
 //!
 //! The [balancer](super::Balancer) is too slow for that, and can't act within a transaction at all. The other shards may be in
-//! use, so the shard can also borrow. They repay that between their commands.
+//! use, so the shard can also borrow. They repay that between their commands. A share at its maximum borrows in the same way.
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use fulmar_engine::Cache;
 use fulmar_engine::limits::PAGE_BYTES;
+use fulmar_engine::{Cache, ShareId, ShareSet};
 
-use super::policy::BURST_DEBT_BYTES_MAX;
+use super::policy::{BURST_DEBT_BYTES_MAX, SHARE_DEBT_BYTES_MAX};
 use super::room::PAGES_PER_STEP;
 use super::{Budget, Held, Shortage};
 
@@ -30,6 +30,19 @@ impl Budget {
         Some(usize::from(!self.needs_claims()) * BURST_DEBT_BYTES_MAX.min(older_bytes))
     }
 
+    /// Whether a share may go a page further above its maximum.
+    pub(super) fn help_burst_in(&self, share: ShareId) -> bool {
+        let lends = self.shards_count() > 1
+            && !self.is_deferring()
+            && self.room_in(share) > -SHARE_DEBT_BYTES_MAX.cast_signed();
+        if lends {
+            self.indebted_shares
+                .fetch_or(ShareSet::EMPTY.with(share).0, Relaxed);
+            self.has_burst_debt.store(true, Relaxed);
+        }
+        lends
+    }
+
     #[inline]
     pub(crate) fn has_burst_debt(&self) -> bool {
         self.has_burst_debt.load(Relaxed)
@@ -45,9 +58,14 @@ impl Budget {
 
     #[cold]
     fn repay(&self, held: &mut dyn Held) {
+        for share in ShareSet(self.indebted_shares.swap(0, Relaxed)).iter() {
+            let debt = self.room_in(share).min(0).unsigned_abs();
+            self.make_room_below_maximum(share, debt.min(SHARE_DEBT_BYTES_MAX), held);
+        }
         // The next writes may have nothing to borrow, so there is a margin for them.
         self.take_from_calm(PAGES_PER_STEP * PAGE_BYTES, held);
-        if self.available() + self.passing_bytes().cast_signed() >= 0 {
+        // What no calm shard can repay is an overdraft like that of the buffers.
+        if self.available() + self.passing_bytes().cast_signed() >= 0 || self.calm_bytes() == 0 {
             self.has_burst_debt.store(false, Relaxed);
         }
     }

@@ -26,7 +26,7 @@ mod tests;
 mod transit;
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU16, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use fulmar_engine::Eviction;
@@ -89,10 +89,12 @@ pub struct Budget {
     unused: Box<[AtomicUsize]>,
     /// What each shard could evict then.
     evictable: Box<[AtomicUsize]>,
-    /// Which were calm then, and have not been in a burst since.
+    /// Which were calm when they were last seen.
     are_calm: Box<[AtomicBool]>,
     /// A shard in a burst has not got its memory from the others.
     has_burst_debt: AtomicBool,
+    /// The shares that bursts have taken above their maximums.
+    indebted_shares: AtomicU16,
     claimed: AtomicUsize,
     /// For each shard, the claims that include it.
     claims: Box<[AtomicUsize]>,
@@ -127,6 +129,7 @@ impl Budget {
             has_unused: AtomicBool::new(false),
             are_calm: (0..shards_count).map(|_| AtomicBool::new(true)).collect(),
             has_burst_debt: AtomicBool::new(false),
+            indebted_shares: AtomicU16::new(0),
             claimed: AtomicUsize::new(0),
             unused: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             evictable: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),

@@ -14,6 +14,8 @@ use crate::Bug;
 pub const OVERDRAFT_BYTES_MAX: usize = 8 << 20;
 /// Shards in a [burst](super::bursts) may owe so much of the base beside that.
 pub(super) const BURST_DEBT_BYTES_MAX: usize = 4 << 20;
+/// And a share may be so far above its maximum.
+pub(super) const SHARE_DEBT_BYTES_MAX: usize = 1 << 20;
 /// Long replies may take this much of the base, with one, two, or more shards. The items never make room for that.
 const LOANS_BYTES_MAX: [usize; 3] = [8 << 20, 12 << 20, 16 << 20];
 /// What is left of the overdraft beside a whole loan.
@@ -417,6 +419,7 @@ impl Budget {
     /// Prepares for the next part of a value of `len` bytes that is received into a shard.
     pub fn prepare_value(&self, len: usize, held: &mut dyn Held) {
         self.collect_unused(held);
+        self.repay_bursts(held);
         if (WIDE_VALUE_BYTES..self.limit()).contains(&len)
             && self.shards_count() > 1
             && !self.keeps_items()

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use fulmar_engine::limits::PAGE_BYTES;
-use fulmar_engine::{Cache, Need, Supply};
+use fulmar_engine::{Cache, Need, ShareId, Supply};
 
 use super::{Budget, WORKING_BYTES};
 use crate::Shard;
@@ -108,15 +108,8 @@ impl Budget {
 
     #[cold]
     fn collect(&self, held: &mut dyn Held) {
-        let collect = |cache: &mut Cache| {
-            let bytes = if has_unused(cache) {
-                cache.give_up(COLLECTED_BYTES)
-            } else {
-                0
-            };
-            self.free.fetch_add(bytes.cast_signed(), Relaxed);
-            bytes > 0
-        };
+        let collect =
+            |cache: &mut Cache| has_unused(cache) && self.take_free(cache, COLLECTED_BYTES);
         let mut may_have_more = false;
         for place in 0..self.shards_count() {
             may_have_more |= self.with(place, held, collect) != Some(false);
@@ -125,6 +118,13 @@ impl Budget {
             }
         }
         self.has_unused.store(may_have_more, Relaxed);
+    }
+
+    /// Takes at most so much of a shard's free memory; false if it has none.
+    pub(super) fn take_free(&self, cache: &mut Cache, bytes_max: usize) -> bool {
+        let bytes = cache.give_up(bytes_max);
+        self.free.fetch_add(bytes.cast_signed(), Relaxed);
+        bytes > 0
     }
 
     /// Takes memory from the shards until `wanted` is [available](Self::available): first what is free, and then at
@@ -150,11 +150,7 @@ impl Budget {
         held: &mut dyn Held,
     ) -> Result<(), Shortage> {
         let lacking = || (wanted - self.available()).max(0).unsigned_abs();
-        let take_free = |cache: &mut Cache| {
-            let bytes = cache.give_up(lacking());
-            self.free.fetch_add(bytes.cast_signed(), Relaxed);
-            bytes > 0
-        };
+        let take_free = |cache: &mut Cache| self.take_free(cache, lacking());
         let (mut pages_left, mut by_age, mut exhausted) = (pages_max, Vec::new(), Vec::new());
         while lacking() > 0 {
             if pages_left == 0 {
@@ -164,9 +160,11 @@ impl Budget {
             by_age.clear();
             for place in (0..self.shards_count()).filter(|place| !exhausted.contains(place)) {
                 self.with(place, held, |cache| {
+                    let is_calm = cache.is_calm();
+                    self.are_calm[place].store(is_calm, Relaxed);
                     if may_give(cache) {
                         has_taken |= take_free(cache);
-                        by_age.push((cache.is_calm(), cache.oldest_idle_bytes(), place));
+                        by_age.push((is_calm, cache.oldest_idle_bytes(), place));
                     }
                 });
             }
@@ -306,6 +304,10 @@ impl Supply for ShardSupply {
 
     fn has_claim(&self) -> bool {
         self.budget.claims[self.place].load(Relaxed) > 0
+    }
+
+    fn lend_to(&mut self, share: ShareId) -> bool {
+        self.budget.help_burst_in(share)
     }
 
     fn free_bytes(&self) -> usize {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use fulmar_engine::limits::SHARES_MAX;
+use fulmar_engine::limits::{PAGE_BYTES, SHARES_MAX};
 use fulmar_engine::{Cache, Eviction, ShareId, ShareSet, Shares, Usage};
 
 use super::policy::FULL_BYTES;
@@ -36,7 +36,7 @@ impl Division {
             usage: shares.usage().clone(),
             shares: Mutex::new(Arc::new(shares)),
             refusing: AtomicU16::new(0),
-            maximums: Default::default(),
+            maximums: std::array::from_fn(|_| AtomicUsize::new(usize::MAX)),
             claimed: Default::default(),
             has_minimums: AtomicBool::new(false),
             is_unsettled: AtomicBool::new(false),
@@ -206,6 +206,26 @@ impl Budget {
         })
     }
 
+    /// How far a share is below its maximum.
+    pub fn room_in(&self, share: ShareId) -> isize {
+        let bytes_max = self.division.maximums[share.index()].load(Relaxed);
+        let used = self.division.usage.bytes_of(share);
+        isize::try_from(bytes_max).unwrap_or(isize::MAX) - used.cast_signed()
+    }
+
+    /// Gives a share so much room with its oldest items in all shards; false if that is impossible now.
+    pub fn make_room_below_maximum(
+        &self,
+        share: ShareId,
+        bytes: usize,
+        held: &mut dyn Held,
+    ) -> bool {
+        // After the maximum was lowered, the share owes more than any write.
+        let wanted = self.room_in(share).min(0) + (bytes + PAGE_BYTES).cast_signed();
+        let excess_bytes = || (wanted - self.room_in(share)).max(0).unsigned_abs();
+        self.shrink_share(share, excess_bytes, held)
+    }
+
     /// Takes pages from the shards with its oldest items until there is no excess; false if that is impossible.
     fn shrink_share(
         &self,
@@ -217,6 +237,7 @@ impl Budget {
             let part = |place| {
                 self.with_shares(place, held, |cache| {
                     (
+                        !cache.awaits_flash(),
                         cache.idle_bytes_of(share),
                         cache.evictable_bytes_of(share),
                         place,
@@ -226,10 +247,15 @@ impl Budget {
             let mut parts = Vec::from_iter((0..self.shards_count()).filter_map(part));
             parts.sort_unstable();
             let evicts_in_vain = (1..excess_bytes())
-                .contains(&parts.iter().map(|&(_, bytes, _)| bytes).sum::<usize>());
-            let gives_page = |&(.., place): &(_, _, _)| {
-                self.with(place, held, |cache| cache.empty_page_of(share)) == Some(true)
+                .contains(&parts.iter().map(|&(.., bytes, _)| bytes).sum::<usize>());
+            let give_page = |cache: &mut Cache| {
+                let is_emptied = cache.empty_page_of(share);
+                // The writer may be another shard.
+                self.take_free(cache, PAGE_BYTES);
+                is_emptied
             };
+            let gives_page =
+                |&(.., place): &(_, _, _, _)| self.with(place, held, give_page) == Some(true);
             if evicts_in_vain || !parts.iter().rev().any(gives_page) {
                 return false;
             }
