@@ -86,7 +86,7 @@ pub use limits::{DATABASES_COUNT_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub use order::Arrival;
 pub use recency::{QueueState, Recency};
 pub use shadows::{Comparison, Shadows};
-pub use shares::{KeptRoom, Share, ShareId, ShareSet, Shares, Usage};
+pub use shares::{Share, ShareId, ShareSet, Shares, Usage};
 pub use slab::{Populate, Span};
 pub use stats::{ShareStats, Stats};
 pub use time::{Expiry, Time};

@@ -3,6 +3,7 @@
 
 use crate::ShareId;
 use crate::cache::{Cache, Need};
+use crate::limits::PAGE_BYTES;
 
 #[derive(Default)]
 pub(super) struct Bursts {
@@ -32,11 +33,19 @@ impl Cache {
         self.is_burst_among(items_bytes.min(self.bursts.evictable_bytes))
     }
 
-    /// Whether a share at its maximum gets another page, for which it gives up its oldest items in any cache.
+    /// Whether a share at its maximum gets another page. It pays later, with its oldest items in any cache.
     pub(super) fn borrows_for(&mut self, share: ShareId) -> bool {
         self.policies[share.index()].may_lose(false)
-            && self.is_burst_among(self.evictable_bytes_of(share))
-            && (self.supply.as_mut()).is_some_and(|supply| supply.lend_to(share))
+            && (self.is_burst_among(self.evictable_bytes_of(share))
+                && (self.supply.as_mut()).is_some_and(|supply| supply.lend_to(share))
+                || self.may_overdraw_for_flash(share))
+    }
+
+    /// While the disk is behind, a victim would be lost. Memory that nobody uses can hold it meanwhile.
+    fn may_overdraw_for_flash(&self, share: ShareId) -> bool {
+        self.awaits_flash()
+            && self.free_bytes() + self.supply_bytes() >= PAGE_BYTES
+            && self.shares.usage().bytes_of(share) < self.shares[share].overdrawn_bytes_max()
     }
 
     #[inline]

@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 pub use self::id::{ShareId, ShareSet};
 use self::prefix::{Prefix, first_word};
 pub(crate) use self::usage::Strays;
-pub use self::usage::{KeptRoom, Usage};
+pub use self::usage::Usage;
 use crate::limits::{DATABASES_COUNT_MAX, SHARES_MAX};
 use crate::{Database, Eviction};
 
@@ -62,6 +62,11 @@ impl Share {
     /// Whether its policy keeps some items, if that of the cache is `general`.
     pub fn keeps_items(&self, general: Eviction) -> bool {
         !self.eviction.unwrap_or(general).may_lose(false)
+    }
+
+    /// The most that it has while its victims wait for flash.
+    pub fn overdrawn_bytes_max(&self) -> usize {
+        self.bytes_max.saturating_mul(2)
     }
 }
 

@@ -27,44 +27,7 @@ pub(crate) enum Strays {
     Leaving,
 }
 
-/// Room that counts as used by a share until this is dropped, so that the share's writes don't take it.
-#[derive(Debug)]
-pub struct KeptRoom {
-    usage: Usage,
-    share: ShareId,
-    pages_count: usize,
-}
-
-impl KeptRoom {
-    /// How much it is.
-    pub fn bytes(&self) -> usize {
-        self.pages_count * PAGE_BYTES
-    }
-
-    /// Adds the whole pages of so many bytes.
-    pub fn grow(&mut self, bytes: usize) {
-        self.pages_count += bytes / PAGE_BYTES;
-        self.usage
-            .add(self.share, (bytes / PAGE_BYTES).cast_signed());
-    }
-}
-
-impl Drop for KeptRoom {
-    fn drop(&mut self) {
-        self.usage.add(self.share, -self.pages_count.cast_signed());
-    }
-}
-
 impl Usage {
-    /// It is empty at first.
-    pub fn keep_room(&self, share: ShareId) -> KeptRoom {
-        KeptRoom {
-            usage: self.clone(),
-            share,
-            pages_count: 0,
-        }
-    }
-
     /// The memory of a share's pages, without the items of others that have yet to leave them.
     #[inline]
     pub fn bytes_of(&self, share: ShareId) -> usize {

@@ -91,22 +91,13 @@ def one_script_turns_the_file_and_loses_nothing(context):
         require(link.ok("DBSIZE") == 3_500 and len(present(link, range(1_000))) == 1_000, f"{link.ok('DBSIZE')} keys are left")
 
 
-def write_large_transactions(context, **more):
-    with flash_flags(max_memory="96MiB", **more) as flags, context.serve(**flags) as server, Connection(server.port, 60) as link:
-        for lap in range(12):
-            pairs = [(f"app:{lap}:{number}", NOISE[:3_000]) for number in range(6_000)]
-            send_all(link, [("MULTI",), *(("SET", *pair) for pair in pairs), ("EXEC",)] if lap % 2 else [("MSET", *(word for pair in pairs for word in pair))])
-            require(link.ok("DBSIZE") == 6_000 * (lap + 1), f"lap {lap}: {link.ok('DBSIZE')} keys are left")
-
-
 @check(timeout=120, **ONCE)
 def large_transactions_and_msets_lose_nothing(context):
-    write_large_transactions(context)
-
-
-@check(timeout=120, **ONCE)
-def large_transactions_lose_nothing_in_a_full_share(context):
-    write_large_transactions(context, shares="app PREFIX app: MAX 50%")
+    with flash_flags(max_memory="96MiB") as flags, context.serve(**flags) as server, Connection(server.port, 60) as link:
+        for lap in range(12):
+            pairs = [(f"{lap}:{number}", NOISE[:3_000]) for number in range(6_000)]
+            send_all(link, [("MULTI",), *(("SET", *pair) for pair in pairs), ("EXEC",)] if lap % 2 else [("MSET", *(word for pair in pairs for word in pair))])
+            require(link.ok("DBSIZE") == 6_000 * (lap + 1), f"lap {lap}: {link.ok('DBSIZE')} keys are left")
 
 
 @check(timeout=120, **ONCE)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fulmar_commands::table::Scope;
-use fulmar_engine::{KeptRoom, Key, Lag, ShareId, Time};
+use fulmar_engine::{Key, Lag, ShareSet, Time};
 use fulmar_shard::{Account, Budget, Charge, Now, ShardMask};
 
 use super::Dispatcher;
@@ -17,8 +17,6 @@ const STEP_BYTES: usize = 128 << 10;
 const TURNS_COUNT: usize = 8;
 /// One write collects at most this fraction of the memory limit.
 const LIMIT_DIVISOR: usize = 4;
-/// And at most this fraction of its share's maximum.
-const SHARE_DIVISOR: usize = 2;
 
 /// The large writes of one core, by the hash of their first key and their length.
 #[derive(Default)]
@@ -26,9 +24,6 @@ pub(super) struct CollectedRooms(BTreeMap<(u64, usize), Room>);
 
 struct Room {
     charge: Charge,
-    share: ShareId,
-    /// What it has collected below its share's maximum. `None` once it has had its room.
-    in_share: Option<KeptRoom>,
     /// 0 once it has had its room, so that it does not begin again after a wait for something else.
     wanted_bytes: usize,
     grown_at: Time,
@@ -45,15 +40,13 @@ impl Room {
         now: Now,
     ) -> Attempt<bool> {
         for _ in 0..=self.wanted_bytes.div_ceil(STEP_BYTES * TURNS_COUNT) {
-            let kept_bytes = self.in_share.as_ref().map_or(0, KeptRoom::bytes);
-            let share_room = budget.room_in(self.share).max(0).unsigned_abs();
-            let is_share_short = kept_bytes + share_room < self.wanted_bytes;
-            let node_room = self
+            if self
                 .charge
                 .bytes()
-                .saturating_add_signed(budget.available());
-            if !is_share_short && node_room >= self.wanted_bytes {
-                return Ok(self.charge.bytes() + kept_bytes > 0);
+                .saturating_add_signed(budget.available())
+                >= self.wanted_bytes
+            {
+                return Ok(self.charge.bytes() > 0);
             }
             if now.time.0 >= self.grown_at.0 + WAIT_MS_MAX {
                 return Ok(self.wanted_bytes > 0);
@@ -62,15 +55,6 @@ impl Room {
                 || budget.awaits_flash(tokens)
             {
                 break;
-            }
-            if let Some(kept) = self.in_share.as_mut().filter(|_| is_share_short) {
-                let bytes = share_room + STEP_BYTES;
-                if !budget.make_room_below_maximum(self.share, bytes, tokens) {
-                    return Ok(false);
-                }
-                kept.grow(bytes);
-                self.grown_at = now.time;
-                continue;
             }
             let wanted = budget.available() + STEP_BYTES.cast_signed();
             if budget.make_room(wanted, usize::MAX, tokens).is_err() {
@@ -103,27 +87,19 @@ impl Dispatcher<'_> {
     ) -> Attempt<bool> {
         let (budget, now) = (&self.process.budget, self.now());
         let name = (key.hash(), commands.iter().map(bytes_of).sum());
-        let shares = budget.shares();
-        let share = shares.of_key(key.database(), key.bytes());
-        let bytes_max = (budget.limit() / LIMIT_DIVISOR).min(
-            (shares[share].bytes_max / SHARE_DIVISOR)
-                .max(budget.room_in(share).max(0).unsigned_abs()),
-        );
         let mut room = self
             .collected_rooms
             .0
             .remove(&name)
             .unwrap_or_else(|| Room {
                 charge: Charge::new(Account::Commands, budget),
-                share,
-                in_share: Some(shares.usage().keep_room(share)),
-                wanted_bytes: self.growth_by(commands, key, tokens).min(bytes_max),
+                wanted_bytes: self.growth_by(commands, key, tokens),
                 grown_at: now.time,
                 asked_at: now.time,
             });
         let result = room.grow(budget, (key, shards), tokens, now);
         if result.is_ok() {
-            (room.wanted_bytes, room.in_share) = (0, None);
+            room.wanted_bytes = 0;
             room.charge.set(0);
         }
         room.asked_at = now.time;
@@ -138,7 +114,7 @@ impl Dispatcher<'_> {
         first: &Key<'_>,
         tokens: &mut Tokens<'_>,
     ) -> usize {
-        let now = self.now().time;
+        let (budget, now) = (&self.process.budget, self.now().time);
         let mut old_bytes_of = |name: &[u8]| {
             let (shard, key) = self.placement.place(name);
             tokens.holds(shard).then_some(())?;
@@ -153,7 +129,17 @@ impl Dispatcher<'_> {
             .iter()
             .filter(|command| stores(command) && command.0.scope != Scope::Script);
         let bytes: usize = storing.map(growth_of).sum();
+        let shares = budget.shares();
+        let share = shares.of_key(first.database(), first.bytes());
+        let bytes_max = match self.process.flash {
+            Some(_) if !budget.may_refuse(ShareSet::EMPTY.with(share)) => {
+                shares[share].overdrawn_bytes_max()
+            }
+            _ => shares[share].bytes_max,
+        };
         // Items are longer than their arguments.
-        bytes + bytes / 8
+        (bytes + bytes / 8)
+            .min(bytes_max.saturating_sub(shares.usage().bytes_of(share)))
+            .min(budget.limit() / LIMIT_DIVISOR)
     }
 }

@@ -32,15 +32,17 @@ impl Budget {
 
     /// Whether a share may go a page further above its maximum.
     pub(super) fn help_burst_in(&self, share: ShareId) -> bool {
-        let lends = self.shards_count() > 1
-            && !self.is_deferring()
-            && self.room_in(share) > -SHARE_DEBT_BYTES_MAX.cast_signed();
-        if lends {
+        // After the maximum was lowered, the share owes more than any burst.
+        let may_borrow = || self.room_in(share) > -SHARE_DEBT_BYTES_MAX.cast_signed();
+        if self.shards_count() == 1 || self.is_deferring() || !may_borrow() {
+            return false;
+        }
+        if !self.take_from_calm_in(share, &mut ()) {
             self.indebted_shares
                 .fetch_or(ShareSet::EMPTY.with(share).0, Relaxed);
             self.has_burst_debt.store(true, Relaxed);
         }
-        lends
+        true
     }
 
     #[inline]
@@ -59,8 +61,7 @@ impl Budget {
     #[cold]
     fn repay(&self, held: &mut dyn Held) {
         for share in ShareSet(self.indebted_shares.swap(0, Relaxed)).iter() {
-            let debt = self.room_in(share).min(0).unsigned_abs();
-            self.make_room_below_maximum(share, debt.min(SHARE_DEBT_BYTES_MAX), held);
+            self.take_from_calm_in(share, held);
         }
         // The next writes may have nothing to borrow, so there is a margin for them.
         self.take_from_calm(PAGES_PER_STEP * PAGE_BYTES, held);
@@ -91,10 +92,24 @@ impl Budget {
     /// Has the calm shards free so many bytes beyond the debt. False if they can't now.
     fn take_from_calm(&self, bytes: usize, held: &mut dyn Held) -> bool {
         let wanted = bytes.cast_signed() - self.passing_bytes().cast_signed();
-        let may_give = |cache: &Cache| cache.is_calm() && !cache.awaits_flash();
         // After the limit was lowered, the items owe more than any burst.
         let wanted = wanted.min(self.available() + (BURST_DEBT_BYTES_MAX + bytes).cast_signed());
-        self.make_room_among(&may_give, wanted, usize::MAX, held)
+        self.make_room_among(&can_help, wanted, usize::MAX, held)
             .is_ok()
     }
+
+    /// The same for a page below a share's maximum.
+    fn take_from_calm_in(&self, share: ShareId, held: &mut dyn Held) -> bool {
+        let wanted = PAGE_BYTES.cast_signed()
+            + (self
+                .room_in(share)
+                .saturating_add_unsigned(SHARE_DEBT_BYTES_MAX))
+            .min(0);
+        let excess_bytes = || (wanted - self.room_in(share)).max(0).unsigned_abs();
+        self.shrink_share(share, excess_bytes, can_help, held)
+    }
+}
+
+fn can_help(cache: &Cache) -> bool {
+    cache.is_calm() && !cache.awaits_flash()
 }

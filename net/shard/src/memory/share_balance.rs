@@ -1,13 +1,16 @@
 //! Divides each share's memory between the shards.
 //!
 //! A share at one of its limits evicts its own items in the shard that writes, so its parts would never change. Therefore the shard
-//! with its oldest items gives up pages, which the others then take. A share above its maximum shrinks in all shards.
+//! with its oldest items gives up pages, which the others then take. A share above its maximum shrinks in all shards
+//! that have old items.
 
 use fulmar_engine::limits::{PAGE_BYTES, SHARES_MAX};
 use fulmar_engine::{Cache, ShareId};
 
 /// Ages that differ by less than this fraction count as equal.
 const TOLERANCE_DIVISOR: u64 = 3;
+/// A shard whose items have less than this fraction of another's age keeps them while the share shrinks.
+const YOUNG_DIVISOR: u64 = 8;
 /// A shard gives up at most this fraction of its part at a time.
 const STEP_DIVISOR: usize = 16;
 /// A share shrinks only once all but this fraction has reached its pages. Leased items may take long.
@@ -73,6 +76,12 @@ impl ShareBalance {
             .clone()
             .all(|other| other.idle_bytes <= own.idle_bytes);
         if excess_pages > 0 {
+            if parts
+                .clone()
+                .any(|other| other.idle_bytes / YOUNG_DIVISOR > own.idle_bytes)
+            {
+                return 0;
+            }
             let pages = excess_pages * (own.bytes / PAGE_BYTES) / (used_bytes / PAGE_BYTES);
             return pages.max(is_oldest.into()) * PAGE_BYTES;
         }

@@ -201,53 +201,40 @@ impl Budget {
             self.shrink_share(
                 share,
                 || (self.division.used_bytes(share) + bytes).saturating_sub(used_max),
+                |_| true,
                 held,
             )
         })
     }
 
     /// How far a share is below its maximum.
-    pub fn room_in(&self, share: ShareId) -> isize {
+    pub(super) fn room_in(&self, share: ShareId) -> isize {
         let bytes_max = self.division.maximums[share.index()].load(Relaxed);
         let used = self.division.usage.bytes_of(share);
         isize::try_from(bytes_max).unwrap_or(isize::MAX) - used.cast_signed()
     }
 
-    /// Gives a share so much room with its oldest items in all shards; false if that is impossible now.
-    pub fn make_room_below_maximum(
-        &self,
-        share: ShareId,
-        bytes: usize,
-        held: &mut dyn Held,
-    ) -> bool {
-        // After the maximum was lowered, the share owes more than any write.
-        let wanted = self.room_in(share).min(0) + (bytes + PAGE_BYTES).cast_signed();
-        let excess_bytes = || (wanted - self.room_in(share)).max(0).unsigned_abs();
-        self.shrink_share(share, excess_bytes, held)
-    }
-
     /// Takes pages from the shards with its oldest items until there is no excess; false if that is impossible.
-    fn shrink_share(
+    pub(super) fn shrink_share(
         &self,
         share: ShareId,
         excess_bytes: impl Fn() -> usize,
+        may_give: impl Fn(&Cache) -> bool,
         held: &mut dyn Held,
     ) -> bool {
         while excess_bytes() > 0 {
             let part = |place| {
                 self.with_shares(place, held, |cache| {
-                    (
-                        !cache.awaits_flash(),
-                        cache.idle_bytes_of(share),
-                        cache.evictable_bytes_of(share),
-                        place,
-                    )
-                })
+                    may_give(cache).then(|| {
+                        let bytes = cache.evictable_bytes_of(share);
+                        (cache.idle_bytes_of(share), bytes, place)
+                    })
+                })?
             };
             let mut parts = Vec::from_iter((0..self.shards_count()).filter_map(part));
             parts.sort_unstable();
             let evicts_in_vain = (1..excess_bytes())
-                .contains(&parts.iter().map(|&(.., bytes, _)| bytes).sum::<usize>());
+                .contains(&parts.iter().map(|&(_, bytes, _)| bytes).sum::<usize>());
             let give_page = |cache: &mut Cache| {
                 let is_emptied = cache.empty_page_of(share);
                 // The writer may be another shard.
@@ -255,7 +242,7 @@ impl Budget {
                 is_emptied
             };
             let gives_page =
-                |&(.., place): &(_, _, _, _)| self.with(place, held, give_page) == Some(true);
+                |&(.., place): &(_, _, _)| self.with(place, held, give_page) == Some(true);
             if evicts_in_vain || !parts.iter().rev().any(gives_page) {
                 return false;
             }

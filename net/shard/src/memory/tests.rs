@@ -44,6 +44,20 @@ fn a_shard_with_nothing_to_evict_is_not_shrinking() {
 }
 
 #[test]
+fn room_for_some_pages_costs_only_one_long_value() {
+    let config = Config::new(16 << 20, KeyHasher::new([1, 2, 3, 4]));
+    let mut cache = Cache::new(config).expect("sane limits");
+    for name in (0..20_u32).map(u32::to_le_bytes) {
+        let stored = cache.set(&cache.key(&name), &vec![7; 1 << 20], Expiry::Never, Time(0));
+        assert_eq!(stored, Ok(()));
+    }
+    cache.give_up(usize::MAX);
+    let (budget, count) = (Budget::new(0, 1, Eviction::Lru), cache.len());
+    assert_eq!(budget.make_room(512 << 10, usize::MAX, &mut cache), Ok(()));
+    assert_eq!(cache.len(), count - 1);
+}
+
+#[test]
 fn a_deferred_limit_takes_the_gaps_between_items() {
     let config = Config::new(64 << 20, KeyHasher::new([1, 2, 3, 4]));
     let mut shard = crate::Shard::new(crate::ShardIndex(0), config, 1).expect("sane limits");

@@ -1,0 +1,72 @@
+"""Large writes to a share at its maximum lose no keys while the flash file has room."""
+
+import contextlib
+import os
+import time
+
+from checks import check
+from cluster import Cluster
+from flash.cold import flash_flags, info
+from harness import require, wait_until
+from keeping.data import send_all
+from resp import Connection
+
+ONCE = {"shards": (4,), "only": "fulmar"}
+FLAGS = {"max_memory": "96MiB", "shares": "app PREFIX app: MAX 24MiB"}
+
+
+def pairs(prefix, count, length=3_000):
+    return [(f"{prefix}:{number}", os.urandom(length)) for number in range(count)]
+
+
+def mset(prefix, count):
+    return ("MSET", *(word for pair in pairs(prefix, count) for word in pair))
+
+
+@contextlib.contextmanager
+def full_share(context, count=9_000, length=3_000):
+    with flash_flags(**FLAGS) as flags, context.serve(**flags) as server, Connection(server.port, 60) as link:
+        send_all(link, [("SET", *pair) for pair in pairs("app:old", count, length)])
+        yield link
+
+
+@check(timeout=120, **ONCE)
+def large_writes_of_each_kind_evict_nothing(context):
+    with full_share(context) as link:
+        link.ok("SET", "source", os.urandom(6 << 20))
+        for commands in ([("MULTI",), ("INCR", "counter"), mset("app:a", 4_000), ("EXEC",)], [mset("app:b", 4_000)],
+                         [("SETRANGE", "app:range", 6 << 20, "x"), ("DEL", "app:range")], [("COPY", "source", "app:copy"), ("DEL", "app:copy")]):
+            send_all(link, commands)
+            require(info(link, "evicted_keys") == 0, f"{commands[0][0]} has evicted {info(link, 'evicted_keys')} keys")
+        wait_until(lambda: info(link, "flash_items") > 9_000, 20, "the share is back at its maximum")
+
+
+@check(timeout=120, **ONCE)
+def a_write_that_stores_nothing_there_costs_the_share_nothing(context):
+    """These values are too short for flash."""
+    with full_share(context, 50_000, 300) as link:
+        send_all(link, [("MSET", "app:old:0", "new", *mset("other", 2_500)[1:]), ("MSETNX", *mset("app:new", 2_500)[1:], "app:old:0", "x")])
+        require(link.ok("DBSIZE") == 52_500, f"{link.ok('DBSIZE')} keys are left")
+
+
+@check(timeout=120, **ONCE)
+def a_long_value_stays_while_the_share_shrinks(context):
+    with full_share(context) as link:
+        for lap in range(4):
+            link.ok("SET", "app:long", os.urandom(15 << 20))
+            time.sleep(0.5)
+            require(link.ok("DEL", "app:long") == 1, f"lap {lap}: the newest key was evicted")
+            send_all(link, [("SET", *pair) for pair in pairs(f"app:{lap}", 6_000)])
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def a_replica_keeps_large_transactions_too(context):
+    with Cluster(context, 2, start=False, shards=2, flash_size="256MiB", **FLAGS) as cluster:
+        for node in cluster.nodes:
+            node.flags["flash_dir"] = f"{node.directory}/flash"
+        cluster.start()
+        with cluster.nodes[0].connect(60) as link, cluster.nodes[1].connect() as other:
+            for lap in range(6):
+                send_all(link, [mset(f"app:{{tag}}{lap}", 2_500), ("WAIT", 1, 9_000)])
+            skipped = [info(one, "flash_skipped") for one in (link, other)]
+            require(skipped == [0, 0], f"values were evicted: {skipped}")
