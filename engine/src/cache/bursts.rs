@@ -67,7 +67,11 @@ impl Cache {
 
     /// Whether it should give memory to a cache in a burst. With many stubs, that would cost it the keys of values on flash.
     pub fn is_calm(&self) -> bool {
-        let has_many_stubs = |share| self.slab.has_many_stubs(share);
-        !(self.is_in_burst() || self.flash.is_some() && self.lists.shares().any(has_many_stubs))
+        !(self.is_in_burst() || self.lists.shares().any(|share| self.has_many_stubs(share)))
+    }
+
+    /// Whether a share's next pages may be those with the keys of values on flash.
+    pub fn has_many_stubs(&self, share: ShareId) -> bool {
+        self.flash.is_some() && self.slab.has_many_stubs(share)
     }
 }

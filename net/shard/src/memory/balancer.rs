@@ -4,9 +4,10 @@
 //! node's limit.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
-use fulmar_engine::Cache;
 use fulmar_engine::limits::PAGE_BYTES;
+use fulmar_engine::{Cache, ShareId};
 
 use super::balance::{Allotment, Balance, Transfer};
 use super::share_balance::ShareBalance;
@@ -121,6 +122,9 @@ impl Balancer {
             self.allotments[place] = allotment.unwrap_or(self.allotments[place]);
             allotment.is_none()
         });
+        for (share, age) in ShareId::all().zip(&self.budget.oldest_idle_bytes) {
+            age.store(self.shares.oldest_idle_bytes(share), Relaxed);
+        }
     }
 
     fn decide(&mut self) {

@@ -33,11 +33,11 @@ impl Budget {
     /// Whether a share may go a page further above its maximum.
     pub(super) fn help_burst_in(&self, share: ShareId) -> bool {
         // After the maximum was lowered, the share owes more than any burst.
-        let may_borrow = || self.room_in(share) > -SHARE_DEBT_BYTES_MAX.cast_signed();
-        if self.shards_count() == 1 || self.is_deferring() || !may_borrow() {
+        let is_in_debt = self.room_in(share) <= -SHARE_DEBT_BYTES_MAX.cast_signed();
+        if self.shards_count() == 1 || self.is_deferring() || is_in_debt {
             return false;
         }
-        if !self.take_from_calm_in(share, &mut ()) {
+        if !self.take_from_share(share, &mut ()) {
             self.indebted_shares
                 .fetch_or(ShareSet::EMPTY.with(share).0, Relaxed);
             self.has_burst_debt.store(true, Relaxed);
@@ -61,7 +61,7 @@ impl Budget {
     #[cold]
     fn repay(&self, held: &mut dyn Held) {
         for share in ShareSet(self.indebted_shares.swap(0, Relaxed)).iter() {
-            self.take_from_calm_in(share, held);
+            self.take_from_share(share, held);
         }
         // The next writes may have nothing to borrow, so there is a margin for them.
         self.take_from_calm(PAGES_PER_STEP * PAGE_BYTES, held);
@@ -92,24 +92,27 @@ impl Budget {
     /// Has the calm shards free so many bytes beyond the debt. False if they can't now.
     fn take_from_calm(&self, bytes: usize, held: &mut dyn Held) -> bool {
         let wanted = bytes.cast_signed() - self.passing_bytes().cast_signed();
+        let may_give = |cache: &Cache| cache.is_calm() && !cache.awaits_flash();
         // After the limit was lowered, the items owe more than any burst.
         let wanted = wanted.min(self.available() + (BURST_DEBT_BYTES_MAX + bytes).cast_signed());
-        self.make_room_among(&can_help, wanted, usize::MAX, held)
+        self.make_room_among(&may_give, wanted, usize::MAX, held)
             .is_ok()
     }
 
     /// The same for a page below a share's maximum.
-    fn take_from_calm_in(&self, share: ShareId, held: &mut dyn Held) -> bool {
+    fn take_from_share(&self, share: ShareId, held: &mut dyn Held) -> bool {
         let wanted = PAGE_BYTES.cast_signed()
             + (self
                 .room_in(share)
                 .saturating_add_unsigned(SHARE_DEBT_BYTES_MAX))
             .min(0);
         let excess_bytes = || (wanted - self.room_in(share)).max(0).unsigned_abs();
-        self.shrink_share(share, excess_bytes, can_help, held)
+        // Writes to other shares can put a shard into a burst, although it has this share's oldest items.
+        let old_bytes = self.oldest_idle_bytes[share.index()].load(Relaxed) / 2;
+        let may_give = |cache: &Cache| {
+            (cache.is_calm() || cache.idle_bytes_of(share) >= old_bytes)
+                && !(cache.awaits_flash() || cache.has_many_stubs(share))
+        };
+        self.shrink_share(share, excess_bytes, may_give, held)
     }
-}
-
-fn can_help(cache: &Cache) -> bool {
-    cache.is_calm() && !cache.awaits_flash()
 }

@@ -30,6 +30,7 @@ use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU16, AtomicU64, AtomicUsi
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use fulmar_engine::Eviction;
+use fulmar_engine::limits::SHARES_MAX;
 
 pub use self::balancer::Balancer;
 pub use self::charge::{Account, Buffer, Charge};
@@ -95,6 +96,8 @@ pub struct Budget {
     has_burst_debt: AtomicBool,
     /// The shares that bursts have taken above their maximums.
     indebted_shares: AtomicU16,
+    /// The age of each share's oldest items at the last tick.
+    oldest_idle_bytes: [AtomicU64; SHARES_MAX],
     claimed: AtomicUsize,
     /// For each shard, the claims that include it.
     claims: Box<[AtomicUsize]>,
@@ -130,6 +133,7 @@ impl Budget {
             are_calm: (0..shards_count).map(|_| AtomicBool::new(true)).collect(),
             has_burst_debt: AtomicBool::new(false),
             indebted_shares: AtomicU16::new(0),
+            oldest_idle_bytes: Default::default(),
             claimed: AtomicUsize::new(0),
             unused: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             evictable: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),

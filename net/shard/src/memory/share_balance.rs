@@ -61,6 +61,12 @@ impl ShareBalance {
         }
     }
 
+    /// The age of a share's oldest items, going by the last reports.
+    pub(super) fn oldest_idle_bytes(&self, share: ShareId) -> u64 {
+        let ages = self.0.iter().map(|parts| parts[share.index()].idle_bytes);
+        ages.max().unwrap_or(0)
+    }
+
     fn owed_bytes(
         &self,
         place: usize,
@@ -72,16 +78,12 @@ impl ShareBalance {
             self.0[place][share.index()],
             self.0.iter().map(|parts| parts[share.index()]),
         );
-        let is_oldest = parts
-            .clone()
-            .all(|other| other.idle_bytes <= own.idle_bytes);
+        let oldest_idle_bytes = self.oldest_idle_bytes(share);
+        let is_oldest = own.idle_bytes == oldest_idle_bytes;
+        if own.idle_bytes < oldest_idle_bytes / YOUNG_DIVISOR {
+            return 0;
+        }
         if excess_pages > 0 {
-            if parts
-                .clone()
-                .any(|other| other.idle_bytes / YOUNG_DIVISOR > own.idle_bytes)
-            {
-                return 0;
-            }
             let pages = excess_pages * (own.bytes / PAGE_BYTES) / (used_bytes / PAGE_BYTES);
             return pages.max(is_oldest.into()) * PAGE_BYTES;
         }
