@@ -165,6 +165,8 @@ def redis_cli_backs_up_the_large_keys_of_a_full_server(context):
             send_all(link, [("HEXPIRE", "hash", 999, "FIELDS", 1, 1), ("SET", "string", os.urandom(20_000_000)), ("FUNCTION", "LOAD", LIBRARY),
                             ("XGROUP", "CREATE", "stream", "workers", 0), ("XREADGROUP", "GROUP", "workers", "one", "COUNT", 99, "STREAMS", "stream", ">")])
             frames(link, (("SET", number, os.urandom(8_000), "EX", 999) for number in range(8_000)))
+            # The shards even out their memory after a fill, which evicts too.
+            time.sleep(1)
             require((count := link.ok("DBSIZE")) < 8_000, "it is not full")
             folder = back_up(server.port)
             tool(context, server.port, "export", f"{folder}/export.rdb", "--format", "redis-7.4")
