@@ -1118,3 +1118,29 @@ fn a_deposed_primary_sends_the_inherited_deletions_that_its_successor_may_lack()
         assert_eq!(count > 0, !has_caught_up);
     }
 }
+
+#[test]
+fn no_write_overtakes_the_follow_of_its_range() {
+    let limits = Limits {
+        log_bytes_max: 256 << 10,
+        ..ROOMY.limits
+    };
+    let mut world = World::new(&[1, 1], Sizes { limits, ..ROOMY });
+    world.ranges = Range::all().collect();
+    world.decide_copies(&[1, 2]);
+    world.settle();
+    let (from, to) = (core(1), core(2));
+    world.cut(from, to, 0);
+    // The log now begins amid this transaction. The last key's range is beyond the first batch of markers.
+    let mut lines = Vec::from_iter((0..2_000).map(|n| format!("SET {{a}}{n:0200} 1")));
+    lines.push("SET scanned11.1:6 1".into());
+    world.run_all(0, &lines);
+    world.connect(from, to);
+    // All offers are answered at once.
+    while world.send_batch(from, to) {}
+    while let Some(batch) = world.pipe(from, to).batches.pop_front() {
+        world.deliver_batch(&batch);
+    }
+    world.settle();
+    assert!(world.value(1, b"scanned11.1:6").is_some());
+}

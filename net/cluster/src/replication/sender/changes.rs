@@ -25,6 +25,10 @@ impl FollowerSender {
             let is_wanted = self.followed.get(position).is_some_and(|followed| {
                 followed.is_served() && entry.seq > followed.from && self.cursor >= followed.cursor
             });
+            debug_assert!(
+                !is_wanted || self.followed[position].pending.is_none(),
+                "`Follow` goes first"
+            );
             // A rewinding follower wants no entries yet, but the values that it fetches change.
             if !is_wanted && self.transfers.is_empty() {
                 self.cursor = next;

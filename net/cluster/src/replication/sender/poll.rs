@@ -33,7 +33,9 @@ impl FollowerSender {
         let had_attention = self.needs_attention;
         let has_sent_gaps = self.gap_news.is_none() || self.send_gaps(context, &mut batch);
         self.send_pending(context, &mut batch);
-        let may_send_values = has_sent_gaps && self.send_receipts(context, &mut batch);
+        // The rest of a command goes even into a full batch, but a follower drops what comes before its `Follow`.
+        let may_send_values =
+            has_sent_gaps && !self.needs_attention && self.send_receipts(context, &mut batch);
         if may_send_values {
             self.answer_fetches(context, &mut batch);
             self.answer_missing(context, &mut batch);
