@@ -1,9 +1,9 @@
 //! A cache in a *burst* has lately stored more than half of all that it could evict. It would soon evict these new items too, so it
 //! first asks its [supply](super::Supply) for the memory of other caches.
 
-use crate::ShareId;
 use crate::cache::{Cache, Need};
 use crate::limits::PAGE_BYTES;
+use crate::{ShareId, ShareSet};
 
 #[derive(Default)]
 pub(super) struct Bursts {
@@ -35,9 +35,10 @@ impl Cache {
 
     /// Whether a share at its maximum gets another page. It pays later, with its oldest items in any cache.
     pub(super) fn borrows_for(&mut self, share: ShareId) -> bool {
+        let needs_others = self.is_burst_among(self.evictable_bytes_of(share))
+            || self.has_only_stubs_in(ShareSet::EMPTY.with(share));
         self.policies[share.index()].may_lose(false)
-            && (self.is_burst_among(self.evictable_bytes_of(share))
-                && (self.supply.as_mut()).is_some_and(|supply| supply.lend_to(share))
+            && (needs_others && (self.supply.as_mut()).is_some_and(|supply| supply.lend_to(share))
                 || self.may_overdraw_for_flash(share))
     }
 
@@ -60,18 +61,23 @@ impl Cache {
         usize::try_from(self.stats.uncommitted_bytes).expect("64 bits")
     }
 
-    /// Raises the limit with free memory, or in a burst with that of other caches. False if a write has to evict.
+    /// Raises the limit with free memory, or with that of other caches if this one would evict new items or stubs.
+    /// False if a write has to evict.
     pub(super) fn grow_before_evicting(&mut self) -> bool {
-        self.grow_limit(Need::Growth) || self.is_in_burst() && self.grow_limit(Need::Burst)
+        self.grow_limit(Need::Growth)
+            || match self.has_only_stubs() {
+                true => self.grow_limit(Need::Burst) || self.grow_limit(Need::LastResort),
+                false => self.is_in_burst() && self.grow_limit(Need::Burst),
+            }
     }
 
-    /// Whether it should give memory to a cache in a burst. With many stubs, that would cost it the keys of values on flash.
+    /// The memory that writes have taken so far.
+    pub fn allocated_bytes_ever(&self) -> usize {
+        self.bursts.allocated_bytes
+    }
+
+    /// Whether it should give memory to a cache in a burst.
     pub fn is_calm(&self) -> bool {
-        !(self.is_in_burst() || self.lists.shares().any(|share| self.has_many_stubs(share)))
-    }
-
-    /// Whether a share's next pages may be those with the keys of values on flash.
-    pub fn has_many_stubs(&self, share: ShareId) -> bool {
-        self.flash.is_some() && self.slab.has_many_stubs(share)
+        !(self.is_in_burst() || self.lists.shares().any(|share| self.may_lose_stubs(share)))
     }
 }

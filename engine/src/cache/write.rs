@@ -315,9 +315,7 @@ impl Cache {
         let (range, hash) = (key.range(), key.hash());
         self.pin_item(handle);
         let mut entered = Err(Full);
-        while entered.is_err()
-            && (self.grow_before_evicting() || self.find_any_room(self.share_of(key)))
-        {
+        while entered.is_err() && self.find_any_room(self.share_of(key)) {
             entered = self
                 .index
                 .insert(&mut self.slab, range, hash, handle, &items);

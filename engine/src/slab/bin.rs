@@ -2,6 +2,10 @@
 
 use super::{CLASSES_COUNT, ClassId, Slab};
 use crate::ShareId;
+use crate::limits::PAGE_BYTES;
+
+/// A share's peak loses this fraction at each tick, and so halves in about four seconds.
+const PEAK_DECAY_DIVISOR: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Bin {
@@ -47,12 +51,20 @@ impl Bin {
 }
 
 impl Slab {
-    /// Whether stubs have more than half of a share's pages. Up to that they keep them, although they are the oldest items.
+    /// Whether stubs have more than half of a share's memory. Up to that they keep it, although they are the oldest items.
+    /// Memory that the share has lost only lately still counts, since buffers and bursts soon give it back.
     pub(crate) fn has_many_stubs(&self, share: ShareId) -> bool {
-        2 * ClassId::of_stubs()
+        let pages_count: usize = ClassId::of_stubs()
             .map(|class| self.owned_count(Bin::new(share, class)))
-            .sum::<usize>()
-            > self.pages_of(share)
+            .sum();
+        2 * pages_count > (self.pages_of(share)).max(self.peak_bytes[share.index()] / PAGE_BYTES)
+    }
+
+    /// To be called once a tick.
+    pub(crate) fn update_peak(&mut self, share: ShareId) {
+        let bytes = self.pages_of(share) * PAGE_BYTES;
+        let peak = &mut self.peak_bytes[share.index()];
+        *peak = bytes.max(*peak - *peak / PEAK_DECAY_DIVISOR);
     }
 
     #[inline]

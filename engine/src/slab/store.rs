@@ -18,7 +18,7 @@
 use rustix::io::Errno;
 
 use crate::item::{Kind, Meta};
-use crate::limits::{AHEAD_PAGES, NODE_BYTES, PAGE_BYTES};
+use crate::limits::{AHEAD_PAGES, NODE_BYTES, PAGE_BYTES, SHARES_MAX};
 use crate::slab::handle::{HANDLE_UNIT, Handle};
 use crate::slab::lines::LINE_BYTES;
 use crate::slab::pages::{NO_CHUNK, Page, PageTable};
@@ -44,6 +44,8 @@ unsafe impl Plain for [u32; 2] {}
 pub(crate) struct Slab {
     pub(super) region: Region,
     pub(super) pages: PageTable,
+    /// The most memory that each share has had lately.
+    pub(super) peak_bytes: [usize; SHARES_MAX],
     /// Makes memory resident, see [`Cache::populate_by`](crate::Cache::populate_by).
     populator: Option<Box<dyn FnMut(Populate) + Send>>,
 }
@@ -57,6 +59,7 @@ impl Slab {
         Ok(Self {
             region,
             pages: PageTable::new(pages_count),
+            peak_bytes: [0; SHARES_MAX],
             populator: None,
         })
     }

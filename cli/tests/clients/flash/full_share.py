@@ -10,6 +10,7 @@ from flash.cold import flash_flags, info
 from harness import require, wait_until
 from keeping.data import send_all
 from resp import Connection
+from shares.tenants import listed
 
 ONCE = {"shards": (4,), "only": "fulmar"}
 FLAGS = {"max_memory": "96MiB", "shares": "app PREFIX app: MAX 24MiB"}
@@ -38,7 +39,7 @@ def large_writes_of_each_kind_evict_nothing(context):
                          [("SETRANGE", "app:range", 6 << 20, "x"), ("DEL", "app:range")], [("COPY", "source", "app:copy"), ("DEL", "app:copy")]):
             send_all(link, commands)
             require(info(link, "evicted_keys") == 0, f"{commands[0][0]} has evicted {info(link, 'evicted_keys')} keys")
-        wait_until(lambda: info(link, "flash_items") > 9_000, 20, "the share is back at its maximum")
+        wait_until(lambda: listed(link)["app"]["bytes"] <= 24 << 20, 20, "the share is back at its maximum")
 
 
 @check(timeout=120, **ONCE)
@@ -57,6 +58,18 @@ def a_long_value_stays_while_the_share_shrinks(context):
             time.sleep(0.5)
             require(link.ok("DEL", "app:long") == 1, f"lap {lap}: the newest key was evicted")
             send_all(link, [("SET", *pair) for pair in pairs(f"app:{lap}", 6_000)])
+
+
+@check(timeout=120, **ONCE)
+def keys_on_flash_stay_while_buffers_take_most_of_the_share(context):
+    """The neighbour's minimum leaves it 7 MiB. The neighbour's last writes need pages too."""
+    flags = {"max_memory": "48MiB", "shares": "app PREFIX app: MAX 10MiB;kept PREFIX kept: MIN 36MiB", "compression": "off"}
+    with flash_flags(**flags) as flags, context.serve(**flags) as server, Connection(server.port, 60) as link:
+        send_all(link, [("SET", *pair) for pair in pairs("kept:old", 62_000, 450) + pairs("app:old", 6_000)])
+        for lap in range(3):
+            time.sleep(0.3)
+            send_all(link, [mset(f"app:{lap}", 1_500), *(("SET", *pair) for pair in pairs(f"kept:{lap}", 100))])
+        require(info(link, "evicted_keys") == 0, f"{info(link, 'evicted_keys')} keys were evicted")
 
 
 @check(timeout=120, shards=(1,), only="fulmar")

@@ -198,3 +198,17 @@ def a_slow_user_holds_others_for_one_command(context):
         require(slow.makefile("rb").read(5 + 4 * 12).endswith(b":0\r\n"), "it was not served")
         other.sendall(request)
         require(other.recv(200) == b":0\r\n", "the reply is wrong")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def one_client_that_only_reads_evicts_nothing(context):
+    with context.serve(max_memory="32MiB", compression="off") as server, Connection(server.port, 60) as link:
+        # One by one, so that they leave no memory of buffers free.
+        for number in range(4_500):
+            link.ok("SET", number, bytes(8_000))
+        count = link.ok("DBSIZE")
+        with Connection(server.port, 60) as reader:
+            for command in [("MULTI",), *[("GET", "x" * 200)] * 250]:
+                reader.ok(*command)
+            time.sleep(0.4)
+            require(link.ok("DBSIZE") == count, f"{count - link.ok('DBSIZE')} keys were evicted")

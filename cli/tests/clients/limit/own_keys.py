@@ -8,6 +8,7 @@ from cluster import Cluster
 from flash.cold import existing, flash_flags, info, write
 from harness import require
 from keeping.data import frames, send_all
+from resp import Connection
 
 ONCE = {"shards": (1,), "only": "fulmar"}
 SCRIPT = "for _, key in ipairs(KEYS) do redis.call('SET', key, ARGV[1]) end"
@@ -59,3 +60,14 @@ def a_burst_leaves_the_other_shards_their_keys_on_flash(context):
         send_all(link, [("SET", f"{{new}}key:{number}", os.urandom(9_000)) for number in range(20_000)])
         existing(link, numbers)
         require(info(link, "evicted_keys") == 0, "new keys were evicted")
+
+
+@check(timeout=120, **ONCE)
+def a_transaction_reuses_the_memory_of_its_buffer(context):
+    """The keys and the command that brings them don't both fit."""
+    keys = [f"new:{number}" for number in range(2_400)]
+    with context.serve(max_memory="16MiB", compression="off") as server, Connection(server.port, 60) as link:
+        send_all(link, [("SET", number, os.urandom(3_000)) for number in range(6_000)])
+        time.sleep(0.4)
+        send_all(link, [("MULTI",), *(("SET", key, os.urandom(3_000)) for key in keys), ("EXEC",)])
+        require((count := link.ok("EXISTS", *keys)) == len(keys), f"{count} of {len(keys)} are left")

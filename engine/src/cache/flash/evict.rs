@@ -3,16 +3,37 @@
 use std::sync::Arc;
 
 use super::Reclaim;
-use crate::ShareId;
 use crate::cache::{Cache, s3_fifo};
 use crate::flash::Quota;
 use crate::item::Meta;
 use crate::order::{ListId, ListKind, Moment, Queues};
 use crate::slab::{Bin, ClassId};
+use crate::{ShareId, ShareSet};
 
 const EVICTIONS_PER_STEP: usize = 128;
 
 impl Cache {
+    /// Whether the cache can give up a page only by evicting stubs that should stay.
+    pub fn has_only_stubs(&self) -> bool {
+        self.flash.is_some() && self.has_only_stubs_in(self.candidates(None).evicting)
+    }
+
+    /// The same for some of its shares.
+    pub(in crate::cache) fn has_only_stubs_in(&self, shares: ShareSet) -> bool {
+        let bins = self.flash.iter().flat_map(|_| shares.iter());
+        let mut evictable = bins
+            .flat_map(|share| self.slab.bins_of(share))
+            .filter(|&bin| self.lists.pages_to_go(&self.slab, bin) > 0)
+            .peekable();
+        evictable.peek().is_some() && evictable.all(|bin| self.slab.spares_stubs_of(bin))
+    }
+
+    /// Whether a share's next page may be one with the keys of values on flash.
+    pub fn may_lose_stubs(&self, share: ShareId) -> bool {
+        self.flash.is_some() && self.slab.has_many_stubs(share)
+            || self.has_only_stubs_in(ShareSet::EMPTY.with(share))
+    }
+
     /// Whether a bin has stubs that would go only because their share's other pages are pinned. One page of them stands for megabytes.
     pub(in crate::cache) fn awaits_unpinning(&self, bin: Bin) -> bool {
         let may_give =

@@ -134,6 +134,7 @@ impl Cache {
         if let Some(tier) = &mut self.flash {
             tier.tick();
             self.report_oldest_stubs();
+            (self.lists.shares()).for_each(|share| self.slab.update_peak(share));
         }
     }
 

@@ -148,7 +148,7 @@ impl Cache {
             if self.slab.has_free_page() {
                 self.slab.assign_page(bin);
                 break;
-            } else if !(self.grow_limit(Need::Growth)
+            } else if !(self.grow_before_evicting()
                 || self.give_up_page()
                 || self.drop_flushed()
                 || self.grow_limit(Need::Minimum))

@@ -187,7 +187,7 @@ impl<'n> Memory<'n> {
     pub(crate) fn end_turn(&mut self) {
         self.reserved.set(0);
         let budget = &self.process.budget;
-        let owes = self.is_short && budget.available() < -budget.loan_bytes().cast_signed();
+        let owes = self.is_short && budget.owes_room();
         self.is_waiting = owes && self.process.flash.is_some() && budget.awaits_flash(&mut ());
         let made = (owes && !self.is_waiting).then(|| budget.cover_buffers(PAGES_PER_TURN));
         self.is_waiting |= made == Some(Err(Shortage::Busy));

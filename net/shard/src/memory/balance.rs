@@ -41,6 +41,8 @@ pub(crate) struct Allotment {
     pub(crate) untouched_bytes: usize,
     /// The bytes of all uses of items so far,
     pub(crate) used_bytes: u64,
+    /// of all writes,
+    pub(crate) allocated_bytes: usize,
     /// and the number of evicted items.
     pub(crate) evicted: u64,
     /// The bytes that were used in all shards since the last use of the items that go next.
@@ -66,6 +68,7 @@ impl Allotment {
             free_bytes: cache.free_bytes(),
             untouched_bytes: bytes(stats.pages_total.saturating_sub(stats.pages_resident)),
             used_bytes: cache.used_bytes_ever(),
+            allocated_bytes: cache.allocated_bytes_ever(),
             evicted: cache.victims_count(),
             idle_bytes: cache.oldest_idle_bytes(),
             is_giving: false,
@@ -106,7 +109,7 @@ pub(crate) struct Balance {
     /// The free memory of each shard after the last transfer.
     left_bytes: Vec<usize>,
     /// The free memory that each shard should have: twice what it has used since, plus some for a start. 0
-    /// for a shard that was not used.
+    /// for a shard that was not written to.
     wanted_bytes: Vec<usize>,
     /// The allotments at the last call.
     seen: Vec<Allotment>,
@@ -144,7 +147,8 @@ impl Balance {
                 // If items were evicted, the free memory says nothing about the need.
                 false => usize::try_from(used_bytes / 2).unwrap_or(usize::MAX),
             };
-            let wanted_bytes = match used_bytes {
+            // Reads need no memory, so no other shard evicts for them.
+            let wanted_bytes = match allotment.allocated_bytes - seen.allocated_bytes {
                 0 => 0,
                 _ => free_bytes.saturating_add(needed_bytes.saturating_mul(2)),
             };
@@ -354,6 +358,7 @@ mod tests {
         fn tick(&mut self) -> Option<Transfer> {
             for (allotment, &speed) in self.allotments.iter_mut().zip(&self.speeds) {
                 allotment.used_bytes += speed as u64 * 100;
+                allotment.allocated_bytes += speed * 100;
                 allotment.items_bytes =
                     (allotment.items_bytes + speed * 100).min(allotment.limit_bytes);
                 allotment.idle_bytes = match speed {
@@ -440,6 +445,7 @@ mod tests {
             free_bytes: 32 * MIB - items_bytes,
             idle_bytes,
             used_bytes,
+            allocated_bytes: usize::from(used_bytes > 0),
             evicted: used_bytes,
             ..Allotment::default()
         };
@@ -451,6 +457,24 @@ mod tests {
             ];
             balance.observe(&allotments);
             assert_eq!(balance.next_transfer(&allotments).is_some(), is_taken);
+        }
+    }
+
+    #[test]
+    fn nothing_is_evicted_for_a_shard_that_is_only_read() {
+        for (allocated_bytes, is_moved) in [(0, false), (1, true)] {
+            let shard = |idle_bytes| Allotment {
+                limit_bytes: 32 * MIB,
+                growth_bytes: 32 * MIB,
+                items_bytes: 32 * MIB,
+                idle_bytes,
+                used_bytes: MIB as u64,
+                allocated_bytes,
+                ..Allotment::default()
+            };
+            let (mut balance, allotments) = (Balance::new(MIB), [shard(1_000), shard(10)]);
+            balance.observe(&allotments);
+            assert_eq!(balance.next_transfer(&allotments).is_some(), is_moved);
         }
     }
 

@@ -13,21 +13,22 @@ use super::room::PAGES_PER_STEP;
 use super::{Budget, Held, Shortage};
 
 impl Budget {
-    /// Prepares a page for the shard at `place`. Returns how much it may borrow; `None` if no other shard has older items.
-    pub(super) fn help_burst(&self, place: usize) -> Option<usize> {
+    /// Prepares a page for the shard at `place`. Returns how much it may take beyond the available memory.
+    pub(super) fn help_burst(&self, place: usize) -> usize {
         if self.are_calm[place].load(Relaxed) {
             self.are_calm[place].store(false, Relaxed);
         }
-        let older_bytes = self.calm_bytes();
+        let (older_bytes, passing_bytes) = (self.calm_bytes(), self.passing_bytes());
         if older_bytes == 0 {
-            return None;
+            // Nobody could repay a debt, but a long command frees its buffer when it ends.
+            return passing_bytes.min(self.in_transit_bytes());
         }
         if self.take_from_calm(PAGE_BYTES, &mut ()) {
-            return Some(0);
+            return passing_bytes;
         }
         self.has_burst_debt.store(true, Relaxed);
         // A debt could take the memory that claims count on.
-        Some(usize::from(!self.needs_claims()) * BURST_DEBT_BYTES_MAX.min(older_bytes))
+        passing_bytes + usize::from(!self.needs_claims()) * BURST_DEBT_BYTES_MAX.min(older_bytes)
     }
 
     /// Whether a share may go a page further above its maximum.
@@ -111,7 +112,7 @@ impl Budget {
         let old_bytes = self.oldest_idle_bytes[share.index()].load(Relaxed) / 2;
         let may_give = |cache: &Cache| {
             (cache.is_calm() || cache.idle_bytes_of(share) >= old_bytes)
-                && !(cache.awaits_flash() || cache.has_many_stubs(share))
+                && !(cache.awaits_flash() || cache.may_lose_stubs(share))
         };
         self.shrink_share(share, excess_bytes, may_give, held)
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_engine::{Cache, ShareId, ShareSet, Time};
 
 use super::room::PAGES_PER_STEP;
@@ -12,7 +13,9 @@ use crate::Bug;
 
 /// Buffers may take this much for which the items have not made room yet. It is a part of the process's fixed base.
 pub const OVERDRAFT_BYTES_MAX: usize = 8 << 20;
-/// Shards in a [burst](super::bursts) may owe so much of the base beside that.
+/// For so little they never do, or a full server would evict for a client that only connects and reads.
+const IGNORED_OVERDRAFT_BYTES: usize = 2 * PAGE_BYTES;
+/// Shards in a [burst](super::bursts) may owe so much of the base beside the buffers.
 pub(super) const BURST_DEBT_BYTES_MAX: usize = 4 << 20;
 /// And a share may be so far above its maximum.
 pub(super) const SHARE_DEBT_BYTES_MAX: usize = 1 << 20;
@@ -260,13 +263,30 @@ impl Budget {
         self.loan_bytes_max() + OVERDRAFT_BYTES_MIN + self.reserve_bytes().min(RESERVE_BYTES.0)
     }
 
+    /// Whether the items have to make room, for buffers or for a lower limit.
+    pub fn owes_room(&self) -> bool {
+        self.available() < -(self.loan_bytes() + IGNORED_OVERDRAFT_BYTES).cast_signed()
+    }
+
+    fn overdraft_bytes_max(&self) -> usize {
+        OVERDRAFT_BYTES_MAX.min(self.uncovered_bytes_max() - self.loan_bytes())
+    }
+
+    /// Whether a page would be free without the buffers that may be overdrawn.
+    pub(super) fn lacks_only_for_buffers(&self) -> bool {
+        let bytes = (self.buffers_bytes()).min(self.overdraft_bytes_max() + self.loan_bytes());
+        self.available() + bytes.cast_signed() >= PAGE_BYTES.cast_signed()
+    }
+
     /// Makes room for the buffers beyond [`OVERDRAFT_BYTES_MAX`].
     ///
     /// # Errors
     /// There is none now.
     pub fn limit_overdraft(&self, held: &mut dyn Held) -> Result<(), Shortage> {
-        let allowed = OVERDRAFT_BYTES_MAX.min(self.uncovered_bytes_max() - self.loan_bytes());
-        match self.overdraft_bytes().saturating_sub(allowed) {
+        match self
+            .overdraft_bytes()
+            .saturating_sub(self.overdraft_bytes_max())
+        {
             0 => Ok(()),
             // After the limit was lowered, the items owe more than that.
             lacking => self.make_room(self.available() + lacking.cast_signed(), usize::MAX, held),

@@ -151,6 +151,8 @@ impl Budget {
     ) -> Result<(), Shortage> {
         let lacking = || (wanted - self.available()).max(0).unsigned_abs();
         let take_free = |cache: &mut Cache| self.take_free(cache, lacking());
+        // A page of stubs stands for megabytes on flash, so it is not given up for buffers that come and go.
+        let spares = |cache: &Cache| cache.has_only_stubs() && self.lacks_only_for_buffers();
         let (mut pages_left, mut by_age, mut exhausted) = (pages_max, Vec::new(), Vec::new());
         while lacking() > 0 {
             if pages_left == 0 {
@@ -164,7 +166,8 @@ impl Budget {
                     self.are_calm[place].store(is_calm, Relaxed);
                     if may_give(cache) {
                         has_taken |= take_free(cache);
-                        by_age.push((is_calm, cache.oldest_idle_bytes(), place));
+                        let rank = (!cache.has_only_stubs(), is_calm, cache.oldest_idle_bytes());
+                        by_age.push((rank, place));
                     }
                 });
             }
@@ -185,7 +188,9 @@ impl Budget {
             // One long victim frees many pages.
             let empty = |cache: &mut Cache| {
                 (0..pages_count).take_while(|_| lacking() > 0).all(|_| {
-                    cache.empty_page() && (take_free(cache) || cache.evictable_bytes() > 0)
+                    !spares(cache)
+                        && cache.empty_page()
+                        && (take_free(cache) || cache.evictable_bytes() > 0)
                 })
             };
             match self.with(oldest, held, empty) {
@@ -277,12 +282,7 @@ impl Supply for ShardSupply {
             Need::Ahead if bytes_max > budget.part_of(self.free_bytes()) => return 0,
             Need::Ahead | Need::Growth => return budget.take(bytes_max, floor),
             Need::Burst => {
-                return budget.help_burst(self.place).map_or(0, |debt_bytes| {
-                    budget.take(
-                        bytes,
-                        floor - (budget.passing_bytes() + debt_bytes).cast_signed(),
-                    )
-                });
+                return budget.take(bytes, floor - budget.help_burst(self.place).cast_signed());
             }
             Need::LastResort | Need::Loan | Need::Minimum => {}
         }
