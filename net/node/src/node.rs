@@ -135,11 +135,18 @@ impl Node {
         fulmar_engine::Time(self.process.host.boot_ms())
     }
 
-    /// Whether the reserve has at most one page left.
+    /// Whether the node's reserve, or that of the default share, has at most one page left.
     pub fn lacks_reserve(&self) -> bool {
-        let budget = &self.process.budget;
-        budget.available() + budget.reserve_bytes().cast_signed()
-            < (2 * fulmar_engine::limits::PAGE_BYTES).cast_signed()
+        let (budget, default) = (&self.process.budget, fulmar_engine::ShareId::DEFAULT);
+        let shares = budget.shares();
+        let of_share = (shares.usage().reserve_start(default))
+            .max(shares[default].bytes_max)
+            .saturating_add(shares[default].reserve_bytes)
+            .saturating_sub(shares.usage().bytes_of(default));
+        let of_node = budget
+            .reserve_bytes()
+            .saturating_add_signed(budget.available());
+        of_node.min(of_share) < 2 * fulmar_engine::limits::PAGE_BYTES
     }
 
     /// The memory of its connections and links.

@@ -7,7 +7,7 @@ use fulmar_sim::{Bug, Excuse, Plan, run, shrink};
 
 /// `.ci/long seeds` runs more, and checks that no checker is idle.
 const SEEDS_COUNT: u64 = 10;
-const SEEDS_OF_MENDED_FAULTS: [u64; 12] = [
+const SEEDS_OF_MENDED_FAULTS: [u64; 13] = [
     // The strings of a small node expire, and the tables of compression leave no room for its replicas.
     54_993_777_588_294,
     // The only snapshot of a range is from a branch that began it empty.
@@ -32,6 +32,8 @@ const SEEDS_OF_MENDED_FAULTS: [u64; 12] = [
     23_605_734_160_442,
     // A node learns that it is a primary only after a failover has replaced it.
     58_215_124_647_612,
+    // Compression begins on a small node whose default share is full, beside another share's minimum.
+    89_672_959_997_267,
 ];
 
 #[test]

@@ -34,7 +34,8 @@ impl<B: Backend> Core<'_, B> {
         self.balance(Balancer::tick);
         if let Some(balancer) = &self.balancer {
             self.process.learner.tick();
-            self.process.set_common_bytes(balancer.common_bytes());
+            let bytes = balancer.common_bytes() + self.process.learner.upcoming_bytes();
+            self.process.set_common_bytes(bytes);
         }
     }
 

@@ -26,6 +26,8 @@ const SAMPLES_DIVISOR: usize = 64;
 const SAMPLES_BYTES: (usize, usize) = (256 << 10, 4 << 20);
 /// The codebooks in use take about this fraction of the limit, and so do all dictionaries.
 const DICTIONARIES_DIVISOR: usize = 32;
+/// About what the tables of a first plan take: in each shard, and for its dictionaries.
+const FIRST_TABLES_BYTES: (usize, usize) = (576 << 10, 768 << 10);
 
 /// The state of a node's compression.
 pub struct Learner {
@@ -117,6 +119,14 @@ impl Learner {
     /// The number of dictionaries. Without one no string is compressed.
     pub fn dictionaries_count(&self) -> usize {
         self.state().dictionaries().count()
+    }
+
+    /// The memory that compression will need when it begins. A share that can't evict must leave it free, or it would come out of
+    /// another share's minimum.
+    pub fn upcoming_bytes(&self) -> usize {
+        let (state, (of_shard, of_node)) = (self.state(), FIRST_TABLES_BYTES);
+        usize::from(!state.is_off && state.plan.is_none())
+            * (of_shard * state.reports.len() + of_node)
     }
 
     /// To be called before a limit may be lowered. Items then get the time to shrink before they are evicted.
