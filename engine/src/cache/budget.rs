@@ -34,6 +34,11 @@ pub trait Supply: Send {
     /// How much is free.
     fn free_bytes(&self) -> usize;
 
+    /// How much long commands and replies hold for the moment.
+    fn in_transit_bytes(&self) -> usize {
+        0
+    }
+
     /// Whether the cache's present writes may use the reserves of shares.
     fn has_claim(&self) -> bool;
 

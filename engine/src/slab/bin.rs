@@ -60,11 +60,13 @@ impl Slab {
         2 * pages_count > (self.pages_of(share)).max(self.peak_bytes[share.index()] / PAGE_BYTES)
     }
 
-    /// To be called once a tick.
-    pub(crate) fn update_peak(&mut self, share: ShareId) {
+    /// To be called once a tick. The peak does not fall by `lent_bytes`, which the share may get back.
+    pub(crate) fn update_peak(&mut self, share: ShareId, lent_bytes: usize) {
         let bytes = self.pages_of(share) * PAGE_BYTES;
         let peak = &mut self.peak_bytes[share.index()];
-        *peak = bytes.max(*peak - *peak / PEAK_DECAY_DIVISOR);
+        *peak = (*peak - *peak / PEAK_DECAY_DIVISOR)
+            .max((*peak).min(bytes + lent_bytes))
+            .max(bytes);
     }
 
     #[inline]

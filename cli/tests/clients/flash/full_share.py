@@ -14,6 +14,8 @@ from shares.tenants import listed
 
 ONCE = {"shards": (4,), "only": "fulmar"}
 FLAGS = {"max_memory": "96MiB", "shares": "app PREFIX app: MAX 24MiB"}
+# The neighbour's keys leave the share only a few MiB.
+TIGHT = {"max_memory": "48MiB", "shares": "app PREFIX app: MAX 10MiB;kept PREFIX kept: MIN 36MiB", "compression": "off"}
 
 
 def pairs(prefix, count, length=3_000):
@@ -62,14 +64,41 @@ def a_long_value_stays_while_the_share_shrinks(context):
 
 @check(timeout=120, **ONCE)
 def keys_on_flash_stay_while_buffers_take_most_of_the_share(context):
-    """The neighbour's minimum leaves it 7 MiB. The neighbour's last writes need pages too."""
-    flags = {"max_memory": "48MiB", "shares": "app PREFIX app: MAX 10MiB;kept PREFIX kept: MIN 36MiB", "compression": "off"}
-    with flash_flags(**flags) as flags, context.serve(**flags) as server, Connection(server.port, 60) as link:
+    """The neighbour's last writes need pages too."""
+    with flash_flags(**TIGHT) as flags, context.serve(**flags) as server, Connection(server.port, 60) as link:
         send_all(link, [("SET", *pair) for pair in pairs("kept:old", 62_000, 450) + pairs("app:old", 6_000)])
         for lap in range(3):
             time.sleep(0.3)
             send_all(link, [mset(f"app:{lap}", 1_500), *(("SET", *pair) for pair in pairs(f"kept:{lap}", 100))])
         require(info(link, "evicted_keys") == 0, f"{info(link, 'evicted_keys')} keys were evicted")
+
+
+@check(timeout=120, **ONCE)
+def keys_on_flash_stay_while_a_transaction_is_open(context):
+    with flash_flags(**TIGHT) as flags, context.serve(**flags) as server, Connection(server.port, 60) as link, Connection(server.port, 60) as other:
+        send_all(link, [("SET", *pair) for pair in pairs("kept:old", 62_000, 450) + pairs("app:old", 40_000, 1_000)])
+        send_all(other, [("MULTI",), *(("SET", *pair) for pair in pairs("app:new", 1_400))])
+        for lap in range(10):
+            time.sleep(1)
+            send_all(link, [("SET", *pair) for pair in pairs(f"app:{lap}", 300, 1_000)])
+        other.ok("EXEC")
+        require(info(link, "evicted_keys") == 0, f"{info(link, 'evicted_keys')} keys were evicted")
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def keys_on_flash_stay_at_a_replica_that_forwards_a_large_script(context):
+    script = "for place, key in ipairs(KEYS) do redis.call('SET', key, ARGV[place]) end"
+    with Cluster(context, 2, start=False, shards=2, layout="whole", flash_size="256MiB", **TIGHT) as cluster:
+        for node in cluster.nodes:
+            node.flags["flash_dir"] = f"{node.directory}/flash"
+        cluster.start()
+        with cluster.nodes[0].connect(60) as link, cluster.nodes[1].connect(60) as other:
+            send_all(link, [("SET", *pair) for pair in pairs("kept:old", 68_000, 450) + pairs("app:old", 6_000)])
+            for lap, one in enumerate((link, other) * 2):
+                keys, values = zip(*pairs(f"app:{lap}", 1_000), strict=True)
+                send_all(one, [("EVAL", script, len(keys), *keys, *values), ("WAIT", 1, 9_000)])
+            evicted = [info(one, "evicted_keys") for one in (link, other)]
+            require(evicted == [0, 0], f"keys were evicted: {evicted}")
 
 
 @check(timeout=120, shards=(1,), only="fulmar")

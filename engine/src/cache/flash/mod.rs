@@ -134,7 +134,8 @@ impl Cache {
         if let Some(tier) = &mut self.flash {
             tier.tick();
             self.report_oldest_stubs();
-            (self.lists.shares()).for_each(|share| self.slab.update_peak(share));
+            let lent_bytes = self.supply.as_ref().map_or(0, |one| one.in_transit_bytes());
+            (self.lists.shares()).for_each(|share| self.slab.update_peak(share, lent_bytes));
         }
     }
 

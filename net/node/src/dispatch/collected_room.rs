@@ -107,7 +107,7 @@ impl Dispatcher<'_> {
         result
     }
 
-    /// About how much more memory the node will use. A script asks for its room by itself.
+    /// About how much more memory the node will use. A script asks for the room of its writes by itself.
     fn growth_by(
         &self,
         commands: &[Command<'_>],
@@ -138,8 +138,12 @@ impl Dispatcher<'_> {
             _ => shares[share].bytes_max,
         };
         // Items are longer than their arguments.
-        (bytes + bytes / 8)
-            .min(bytes_max.saturating_sub(shares.usage().bytes_of(share)))
-            .min(budget.limit() / LIMIT_DIVISOR)
+        let stored_bytes =
+            (bytes + bytes / 8).min(bytes_max.saturating_sub(shares.usage().bytes_of(share)));
+        // Lua copies a script's arguments all at once, which would outrun the disk.
+        let is_copied =
+            |(spec, _): &&Command<'_>| spec.scope == Scope::Script && self.process.flash.is_some();
+        let copied_bytes: usize = commands.iter().filter(is_copied).map(bytes_of).sum();
+        (stored_bytes + copied_bytes).min(budget.limit() / LIMIT_DIVISOR)
     }
 }

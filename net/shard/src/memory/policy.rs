@@ -385,7 +385,9 @@ impl Budget {
         }
         let may_go_on =
             all_bytes <= limit / 8 || others_bytes <= limit / 3 && transit.take_turn(self, now);
-        match may_go_on.then(|| charge.reserve(bytes, Purpose::Work, held)) {
+        match (may_go_on && !self.would_cost_stubs(bytes, held))
+            .then(|| charge.reserve(bytes, Purpose::Work, held))
+        {
             Some(Ok(())) => {
                 transit.end_wait();
                 Ok(())
@@ -396,6 +398,25 @@ impl Budget {
             }
             _ => Err(self.wait(transit, WAIT_MS_MAX, now)),
         }
+    }
+
+    /// Makes room for a command's next bytes without evicting stubs; true if that is impossible now. A command that waits or is
+    /// refused loses nothing, whereas a page of stubs stands for megabytes on flash.
+    fn would_cost_stubs(&self, bytes: usize, held: &mut dyn Held) -> bool {
+        // The rest of the overdraft is for short buffers, and for the pages that the command will fill.
+        let allowed = self.available().max(0).unsigned_abs() + self.overdraft_bytes_max() / 4 * 3;
+        let lacking = (self.overdraft_bytes() + bytes).saturating_sub(allowed);
+        let has_stubs = |cache: &mut Cache| cache.flash_stats().items > 0;
+        let may_give = |cache: &Cache| cache.free_bytes() > 0 || !cache.has_only_stubs();
+        lacking > 0
+            && self.allows(bytes, Purpose::Work, held)
+            && (0..self.shards_count()).any(|place| self.with(place, held, has_stubs) == Some(true))
+            && self.make_room_among(
+                &may_give,
+                self.available() + lacking.cast_signed(),
+                usize::MAX,
+                held,
+            ) == Err(Shortage::Busy)
     }
 
     /// Thousands of leases take memory, too. If there is none, a read of many keys waits a while for those that are being sent.

@@ -187,11 +187,18 @@ impl Budget {
                 .min(lacking().div_ceil(PAGE_BYTES));
             // One long victim frees many pages.
             let empty = |cache: &mut Cache| {
-                (0..pages_count).take_while(|_| lacking() > 0).all(|_| {
-                    !spares(cache)
-                        && cache.empty_page()
-                        && (take_free(cache) || cache.evictable_bytes() > 0)
-                })
+                for _ in 0..pages_count {
+                    if lacking() == 0 || !may_give(cache) {
+                        break;
+                    }
+                    if spares(cache)
+                        || !cache.empty_page()
+                        || !take_free(cache) && cache.evictable_bytes() == 0
+                    {
+                        return false;
+                    }
+                }
+                true
             };
             match self.with(oldest, held, empty) {
                 Some(true) => pages_left -= pages_count,
@@ -300,6 +307,10 @@ impl Supply for ShardSupply {
             _ => floor,
         };
         budget.take(bytes, floor - buffers)
+    }
+
+    fn in_transit_bytes(&self) -> usize {
+        self.budget.in_transit_bytes()
     }
 
     fn has_claim(&self) -> bool {
