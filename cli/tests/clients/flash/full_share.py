@@ -93,9 +93,9 @@ def keys_on_flash_stay_at_a_replica_that_forwards_a_large_script(context):
             node.flags["flash_dir"] = f"{node.directory}/flash"
         cluster.start()
         with cluster.nodes[0].connect(60) as link, cluster.nodes[1].connect(60) as other:
-            send_all(link, [("SET", *pair) for pair in pairs("kept:old", 68_000, 450) + pairs("app:old", 6_000)])
+            send_all(link, [("SET", *pair) for pair in pairs("kept:old", 65_000, 450) + pairs("app:old", 6_000)])
             for lap, one in enumerate((link, other) * 2):
-                keys, values = zip(*pairs(f"app:{lap}", 1_000), strict=True)
+                keys, values = zip(*pairs(f"app:{lap}", 1_150), strict=True)
                 send_all(one, [("EVAL", script, len(keys), *keys, *values), ("WAIT", 1, 9_000)])
             evicted = [info(one, "evicted_keys") for one in (link, other)]
             require(evicted == [0, 0], f"keys were evicted: {evicted}")
