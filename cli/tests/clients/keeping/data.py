@@ -1,5 +1,7 @@
 """Data of all types, and the comparison of two servers key by key."""
 
+import re
+
 from harness import require, wait_until
 from resp import Connection, ErrorReply, decode, encode
 
@@ -92,6 +94,9 @@ def contents(link, keys, has_field_ttls):
             detail = [[group[group.index(name) + 1] for name in names] for group in detail]
         else:
             detail, deadlines = [], detail
+        if keys[at].endswith(b"}text"):
+            # It may have become a HyperLogLog, whose header has a cached count only in Redis.
+            value = re.sub(rb"(HYLL.{4}).{8}", rb"\1" + bytes(8), value, flags=re.DOTALL)
         (seconds, micros), ttl = decode(times[2 * at]), decode(times[2 * at + 1])
         deadline = ttl if ttl < 0 else 1_000 * int(seconds) + int(micros) // 1_000 + ttl
         yield (kind, plain(read[0], value), detail), [deadline, *deadlines]
