@@ -30,7 +30,7 @@ const RETRY_MS: u64 = 5;
 /// A larger write may claim more than compression keeps free.
 const CLAIMED_BYTES: usize = 64 << 10;
 /// A larger write [collects](super::collected_room) its room.
-const LARGE_BYTES: usize = 1 << 20;
+pub(super) const LARGE_BYTES: usize = 1 << 20;
 /// These need no room if their key has a plain string of at least their own length.
 const IN_PLACE: [CommandId; 7] = [
     CommandId::named("set"),

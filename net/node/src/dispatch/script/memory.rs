@@ -9,7 +9,7 @@ use fulmar_shard::{Account, Charge, Claim, Purpose, ShardIndex, ShardSet, Writes
 use super::room::ScriptRoom;
 use super::undo::Undo;
 use crate::dispatch::held_shards::HeldShards;
-use crate::dispatch::room::bytes_of;
+use crate::dispatch::room::{LARGE_BYTES, bytes_of};
 
 /// A script needs up to this many times the length of its commands' replies to return them.
 const REPLY_FACTOR: usize = 6;
@@ -31,8 +31,18 @@ pub(super) struct ScriptMemory {
 
 impl ScriptMemory {
     pub(super) fn new(script: &Script<'_>, shards: &mut HeldShards<'_, '_>) -> Self {
-        let budget = &shards.publisher.process.budget;
+        let process = shards.publisher.process;
+        let budget = &process.budget;
         let lengths = script.keys.iter().chain(script.args).map(|word| word.len());
+        // Other clients would take the room that was collected for Lua's copy, while that is being made.
+        let charge = process.flash.as_ref().map(|_| {
+            let mut charge = Charge::new(Account::Scripts, budget);
+            let bytes: usize = lengths.clone().sum();
+            if bytes > LARGE_BYTES {
+                charge.set(bytes.min(budget.available().max(0).unsigned_abs()));
+            }
+            charge
+        });
         Self {
             input_bytes: if budget.needs_claims() {
                 budget.bytes_to_store(lengths)
@@ -41,7 +51,7 @@ impl ScriptMemory {
             },
             shares: shards.shares_of(&mut script.keys.iter().copied()),
             digest: script.digest,
-            charge: None,
+            charge,
             is_large: false,
             undo: Undo::default(),
             room: ScriptRoom::default(),
