@@ -5,7 +5,7 @@ mod reclaiming;
 mod records;
 
 use fulmar_engine::limits::PAGE_BYTES;
-use fulmar_engine::{Eviction, Expiry, Time};
+use fulmar_engine::{Attributes, Eviction, Expiry, Freshness, Time};
 use model::{NOW, Rig, value};
 
 const LATER: Expiry = Expiry::At(Time(1 << 20));
@@ -78,6 +78,33 @@ fn the_second_read_brings_a_value_back() {
             .and_then(|item| item.deadline()),
         Some(Time(1 << 20))
     );
+}
+
+#[test]
+fn stale_values_go_to_flash_too() {
+    let mut rig = Rig::new(4 << 20, 32 << 20, Eviction::Lru);
+    let cases = [
+        (Freshness::Invalidated, Expiry::Never),
+        (Freshness::Expired { overhang_ms: 0 }, LATER),
+    ];
+    let names = [b"invalid", b"expired"];
+    let attributes_of = |freshness| Attributes {
+        freshness,
+        ..Attributes::with_flags(7)
+    };
+    for (name, (freshness, expiry)) in names.into_iter().zip(cases) {
+        let (key, attributes) = (rig.cache.key(name), attributes_of(freshness));
+        let stored = (rig.cache).set_with(&key, &value(0, 2_000), expiry, attributes, NOW);
+        stored.expect("there is room");
+    }
+    fill(&mut rig, 0..5_000, |_| 2_000, LATER);
+    rig.cache.check_integrity();
+    for (name, (freshness, _)) in names.into_iter().zip(cases) {
+        let key = rig.cache.key(name);
+        assert!(rig.cache.has_stub(&key) && rig.cache.peek(&key, NOW).is_none());
+        let item = rig.cache.peek_any(&key, NOW).expect("it is kept");
+        assert_eq!(item.attributes(), attributes_of(freshness));
+    }
 }
 
 #[test]

@@ -76,10 +76,9 @@ impl Cache {
         let (item, meta) = (self.item(old), self.slab.meta(old));
         (item.string()?.len() <= *FLASH_VALUE_BYTES.end()
             && item.stub().is_none()
-            && !meta.has(Meta::LEASED)
-            && !meta.is_hidden())
+            && !meta.has(Meta::LEASED))
         .then_some(())?;
-        let (deadline, attributes) = (item.deadline(), item.attributes());
+        let (deadline, attributes) = (self.deadline(old), item.attributes());
         let (mut name, (range, hash)) = ([0; FLASH_KEY_BYTES_MAX], self.range_and_hash(old));
         let name = name.get_mut(..item.key().len())?;
         name.copy_from_slice(key_of(&self.slab, old));
