@@ -1,11 +1,16 @@
-//! Converts Lua's numbers to text, in the format of C's `%.<precision>g`.
+//! Converts Lua's numbers to text.
 
-/// The text of a number as an argument of a command.
+use fulmar_protocol::command::double::with_text;
+
+/// The text of a number as an argument of a command: the shortest one, as in Redis 7.2 and later.
 pub(crate) fn format_argument(value: f64) -> String {
-    format_general(value, 17)
+    let mut text = String::new();
+    // Adding zero turns -0 into 0, which commands accept as an integer.
+    with_text(value + 0.0, |shortest| text.push_str(shortest));
+    text
 }
 
-/// The text of a number with at most `precision` significant digits, from 1 to 17.
+/// The text of a number as by C's `%.<precision>g`, with a precision from 1 to 17.
 pub(crate) fn format_general(value: f64, precision: usize) -> String {
     #[expect(clippy::cast_possible_truncation, reason = "it is compared below")]
     let whole = value as i64;
@@ -41,7 +46,21 @@ pub(crate) fn format_general(value: f64, precision: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::format_general;
+    use super::{format_argument, format_general};
+
+    #[test]
+    fn arguments_are_written_as_by_redis_8() {
+        for (value, text) in [
+            (19.99, "19.99"),
+            (-0.0, "0"),
+            (1e17, "100000000000000000"),
+            (1e21, "1e+21"),
+            (1e-7, "1e-7"),
+            (f64::NEG_INFINITY, "-inf"),
+        ] {
+            assert_eq!(format_argument(value), text);
+        }
+    }
 
     #[test]
     fn numbers_are_written_as_c_writes_them() {
