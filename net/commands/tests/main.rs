@@ -8,4 +8,5 @@ mod parser;
 mod parsing;
 mod persistence;
 mod store;
+mod streams;
 mod support;

@@ -272,7 +272,8 @@ impl Group {
         let known = self
             .read_count
             .filter(|_| !has_deletions_from(stream, self.last_id));
-        Some(added_count.wrapping_sub(known.or_else(|| count_up_to(stream, self.last_id))?))
+        // XSETID can lower the count of added entries below what the group has read.
+        added_count.checked_sub(known.or_else(|| count_up_to(stream, self.last_id))?)
     }
 }
 
