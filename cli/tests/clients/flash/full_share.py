@@ -13,6 +13,7 @@ from resp import Connection
 from shares.tenants import listed
 
 ONCE = {"shards": (4,), "only": "fulmar"}
+SET_ALL = "for place, key in ipairs(KEYS) do redis.call('SET', key, ARGV[place]) end"
 FLAGS = {"max_memory": "96MiB", "shares": "app PREFIX app: MAX 24MiB"}
 # The neighbour's keys leave the share only a few MiB.
 TIGHT = {"max_memory": "48MiB", "shares": "app PREFIX app: MAX 10MiB;kept PREFIX kept: MIN 36MiB", "compression": "off"}
@@ -87,7 +88,6 @@ def keys_on_flash_stay_while_a_transaction_is_open(context):
 
 @check(timeout=120, shards=(1,), only="fulmar")
 def keys_on_flash_stay_at_a_replica_that_forwards_a_large_script(context):
-    script = "for place, key in ipairs(KEYS) do redis.call('SET', key, ARGV[place]) end"
     with Cluster(context, 2, start=False, shards=2, layout="whole", flash_size="256MiB", **TIGHT) as cluster:
         for node in cluster.nodes:
             node.flags["flash_dir"] = f"{node.directory}/flash"
@@ -96,7 +96,7 @@ def keys_on_flash_stay_at_a_replica_that_forwards_a_large_script(context):
             send_all(link, [("SET", *pair) for pair in pairs("kept:old", 65_000, 450) + pairs("app:old", 6_000)])
             for lap, one in enumerate((link, other) * 2):
                 keys, values = zip(*pairs(f"app:{lap}", 1_150), strict=True)
-                send_all(one, [("EVAL", script, len(keys), *keys, *values), ("WAIT", 1, 9_000)])
+                send_all(one, [("EVAL", SET_ALL, len(keys), *keys, *values), ("WAIT", 1, 9_000)])
             evicted = [info(one, "evicted_keys") for one in (link, other)]
             require(evicted == [0, 0], f"keys were evicted: {evicted}")
 

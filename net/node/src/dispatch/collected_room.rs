@@ -17,6 +17,8 @@ const STEP_BYTES: usize = 128 << 10;
 const TURNS_COUNT: usize = 8;
 /// One write collects at most this fraction of the memory limit.
 const LIMIT_DIVISOR: usize = 4;
+/// It goes on without its room after collecting nothing for this long. Other long commands may have the disk for seconds.
+const STALLED_MS_MAX: u64 = 5_000;
 
 /// The large writes of one core, by the hash of their first key and their length.
 #[derive(Default)]
@@ -48,7 +50,7 @@ impl Room {
             {
                 return Ok(self.charge.bytes() > 0);
             }
-            if now.time.0 >= self.grown_at.0 + WAIT_MS_MAX {
+            if now.time.0 >= self.grown_at.0 + STALLED_MS_MAX {
                 return Ok(self.wanted_bytes > 0);
             }
             if prepare_writes((Some(key), STEP_BYTES), shards, tokens, now) >= Lag::Much

@@ -79,7 +79,7 @@ impl Budget {
     pub fn cover_buffers(&self, pages_max: usize) -> Result<(), Shortage> {
         let wanted = -self.loan_bytes().cast_signed();
         let can_wait = self.calm_bytes() > (wanted - self.available()).max(0).unsigned_abs();
-        let may_give = |cache: &Cache| !can_wait || cache.is_calm();
+        let may_give = |cache: &Cache| (!can_wait || cache.is_calm()) && !cache.awaits_flash();
         self.make_room_among(&may_give, wanted, pages_max, &mut ())
     }
 

@@ -369,11 +369,7 @@ impl Budget {
     ) -> Result<(), Denial> {
         let (all_bytes, limit) = (self.in_transit_bytes(), self.limit());
         let others_bytes = all_bytes.saturating_sub(transit.bytes());
-        let is_patient = transit
-            .waits_since
-            .is_none_or(|at| now.0 < at.0 + STARVING_MS);
-        if is_patient && self.overdraft_bytes() > OVERDRAFT_BYTES_MAX / 2 && self.awaits_flash(held)
-        {
+        if self.overdraft_bytes() > OVERDRAFT_BYTES_MAX / 2 && self.awaits_flash(held) {
             return Err(self.wait(transit, WAIT_MS_MAX, now));
         }
         // Leases end by themselves, so they are worth waiting for.
@@ -385,7 +381,7 @@ impl Budget {
         }
         let may_go_on =
             all_bytes <= limit / 8 || others_bytes <= limit / 3 && transit.take_turn(self, now);
-        match (may_go_on && !self.would_cost_stubs(bytes, held))
+        match (may_go_on && !self.would_cost_flash_keys(bytes, held))
             .then(|| charge.reserve(bytes, Purpose::Work, held))
         {
             Some(Ok(())) => {
@@ -400,14 +396,16 @@ impl Budget {
         }
     }
 
-    /// Makes room for a command's next bytes without evicting stubs; true if that is impossible now. A command that waits or is
+    /// Makes room for a command's next bytes without evicting stubs or outrunning the disk; true if that is impossible now. A command that waits or is
     /// refused loses nothing, whereas a page of stubs stands for megabytes on flash.
-    fn would_cost_stubs(&self, bytes: usize, held: &mut dyn Held) -> bool {
+    fn would_cost_flash_keys(&self, bytes: usize, held: &mut dyn Held) -> bool {
         // The rest of the overdraft is for short buffers, and for the pages that the command will fill.
         let allowed = self.available().max(0).unsigned_abs() + self.overdraft_bytes_max() / 4 * 3;
         let lacking = (self.overdraft_bytes() + bytes).saturating_sub(allowed);
         let has_stubs = |cache: &mut Cache| cache.flash_stats().items > 0;
-        let may_give = |cache: &Cache| cache.free_bytes() > 0 || !cache.has_only_stubs();
+        let may_give = |cache: &Cache| {
+            cache.free_bytes() > 0 || !(cache.has_only_stubs() || cache.awaits_flash())
+        };
         lacking > 0
             && self.allows(bytes, Purpose::Work, held)
             && (0..self.shards_count()).any(|place| self.with(place, held, has_stubs) == Some(true))

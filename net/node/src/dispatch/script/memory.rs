@@ -85,7 +85,11 @@ impl ScriptMemory {
         let charge = self
             .charge
             .get_or_insert_with(|| Charge::new(Account::Scripts, budget));
-        let lacking = bytes.saturating_sub(charge.bytes());
+        // What was set aside at its start needs no room again, whatever other clients have taken since.
+        let lacking @ 1.. = bytes.saturating_sub(charge.bytes()) else {
+            charge.set_in_transit(charge.bytes());
+            return true;
+        };
         let purposes: &[_] = match bytes <= REPLY_FACTOR * received_bytes {
             true if self.undo.is_incomplete => &[Purpose::OnlyCopy],
             true => &[Purpose::ReplyPart, Purpose::Work],
