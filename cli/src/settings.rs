@@ -17,6 +17,7 @@ mod reload;
 mod resolve;
 mod snapshots;
 mod tls;
+mod topics;
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;
@@ -40,6 +41,7 @@ pub(crate) use {parameters::config_set_name, reload::is_reloaded};
 
 /// Settings of `fulmar serve`; also the keys of the TOML file, with `_` for `-`.
 #[derive(Args, Clone, Debug, Default, Deserialize, Serialize)]
+#[command(mut_args = topics::assign())]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Settings {
     /// Read settings from this TOML file; flags and environment variables override it
@@ -60,6 +62,17 @@ pub(crate) struct Settings {
     /// [default: 6379]
     #[arg(long, env = "FULMAR_PORT")]
     port: Option<u16>,
+    /// Port for HTTP; 0 disables it [default: 8379]
+    #[arg(long, value_name = "PORT", env = "FULMAR_HTTP_PORT")]
+    http_port: Option<u16>,
+    /// Names to accept in the HTTP Host header, in addition to localhost, the bound addresses and --announce
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_delimiter = ',',
+        env = "FULMAR_HTTP_HOSTS"
+    )]
+    http_hosts: Option<Vec<String>>,
     /// Port for Redis Sentinel clients, such as 26379
     #[arg(long, value_name = "PORT", env = "FULMAR_SENTINEL_PORT")]
     sentinel_port: Option<u16>,
@@ -110,6 +123,12 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "FILE", env = "FULMAR_ACLFILE")]
     #[serde(serialize_with = "file::path_text")]
     aclfile: Option<PathBuf>,
+    /// Refuse clients from other machines while the default user has no password [default: no]
+    #[arg(long, value_name = "WHEN", env = "FULMAR_PROTECTED_MODE")]
+    protected_mode: Option<Switch>,
+    /// Serve /-/metrics without authentication
+    #[arg(long, env = "FULMAR_OPEN_METRICS")]
+    open_metrics: bool,
     /// Port for RESP over TLS, in addition to --port
     #[arg(long, value_name = "PORT", env = "FULMAR_TLS_PORT")]
     tls_port: Option<u16>,
@@ -148,23 +167,6 @@ pub(crate) struct Settings {
     /// Same as --tls-cluster; if both are set, the stricter one applies
     #[arg(long, value_name = "HOW", env = "FULMAR_TLS_REPLICATION")]
     tls_replication: Option<tls::Nodes>,
-    /// Refuse clients from other machines while the default user has no password [default: no]
-    #[arg(long, value_name = "WHEN", env = "FULMAR_PROTECTED_MODE")]
-    protected_mode: Option<Switch>,
-    /// Serve /-/metrics without authentication
-    #[arg(long, env = "FULMAR_OPEN_METRICS")]
-    open_metrics: bool,
-    /// Port for HTTP; 0 disables it [default: 8379]
-    #[arg(long, env = "FULMAR_HTTP_PORT")]
-    http_port: Option<u16>,
-    /// Names to accept in the HTTP Host header, in addition to localhost, the bound addresses and --announce
-    #[arg(
-        long,
-        value_name = "NAME",
-        value_delimiter = ',',
-        env = "FULMAR_HTTP_HOSTS"
-    )]
-    http_hosts: Option<Vec<String>>,
     /// Number of shards, each with its own thread [default: one per available CPU, fewer if memory is short]
     #[arg(long, value_name = "N", env = "FULMAR_SHARDS")]
     shards: Option<u16>,
@@ -239,9 +241,9 @@ pub(crate) struct Settings {
     /// Also write a snapshot this long after the last one, if anything has changed; 0 means never [default: 0]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_EVERY")]
     snapshot_every: Option<u32>,
-    /// After a crash, load the snapshot only if it is younger than this, since it brings back keys that were deleted
-    /// later; 0 means never [default: 300 plus --snapshot-every plus twice the time of saving, but any age for keys that
-    /// may not be evicted]
+    /// Maximum age of a snapshot that is loaded after a crash, since an old one brings back deleted keys; 0 loads none
+    /// [default: 300, plus --snapshot-every, plus twice the time that saving takes; no limit for keys that may not be
+    /// evicted]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_MAX_AGE")]
     snapshot_max_age: Option<u32>,
     /// Serve clients while the snapshot loads. Evictable keys are misses until loaded; the most recently used load first
@@ -345,7 +347,7 @@ pub(crate) struct Settings {
         env = "FULMAR_JOIN"
     )]
     join: Option<Vec<String>>,
-    /// Create the cluster once N nodes have met. The founder is named by the first entry of --join, or is a node whose
+    /// Create the cluster once N nodes have found each other. The first node in --join creates it; so does a node whose
     /// --join lists only the others
     #[arg(long, value_name = "N", env = "FULMAR_BOOTSTRAP_EXPECT")]
     bootstrap_expect: Option<u16>,
@@ -374,7 +376,8 @@ pub(crate) struct Settings {
     /// What to do when this node cannot reach a quorum [default: serve]
     #[arg(long, value_name = "MODE", env = "FULMAR_MINORITY")]
     minority: Option<MinorityMode>,
-    /// Below format level 3, what to do with a forwarded write whose node was lost before it answered [default: error]
+    /// What to do with a forwarded write if its primary fails before it answers; applies only below format level 3
+    /// [default: error]
     #[arg(long, value_name = "MODE", env = "FULMAR_UNANSWERED_WRITES")]
     unanswered_writes: Option<UnansweredWrites>,
     /// Delay before lost copies are rebuilt on other nodes; the cluster waits longer for a node that is saving or loading a snapshot [default: 60]

@@ -18,8 +18,13 @@ fn settings() {
         A `SIZE` is bytes, or has a unit: `KiB`, `MiB`, `GiB`, `K`, `M` and `G` are binary, `KB`, `MB` and `GB` decimal.\n\
         `CONFIG SET` has Redis's units instead, in which `mb` is binary and `m` decimal.\n",
     );
-    text += &page::head(&["flag, variable, key", "meaning", "default", "at run time"]);
-    for flag in Settings::augment_args(Command::new("serve")).get_arguments() {
+    let (serve, mut topic) = (Settings::augment_args(Command::new("serve")), "");
+    for flag in serve.get_arguments() {
+        if let Some(next) = flag.get_help_heading().filter(|&next| next != topic) {
+            topic = next;
+            text += &format!("\n## {topic}\n");
+            text += &page::head(&["flag, variable, key", "meaning", "default", "at run time"]);
+        }
         let (key, [name, meaning, default]) = (flag.get_id().as_str(), page::describe(flag));
         let names = [
             Some(name),

@@ -330,7 +330,7 @@ impl Settings {
         let base = Size(base_bytes_max(shards));
         if limit.0.saturating_add(base.0) > granted.memory_bytes {
             tracing::warn!(
-                "a limit of {limit} and the fixed base of {base} are more than {}: the system may kill \
+                "the memory limit of {limit} plus the server's own {base} exceed {}, so the system may kill \
                  this process; grant it more memory, or lower --max-memory",
                 defaults::memory(granted)
             );

@@ -209,7 +209,7 @@ impl Shared {
         // If several cores are here at the same time, one of them logs it.
         let is_first = last.compare_exchange(before, now.0, Ordering::Relaxed, Ordering::Relaxed);
         if is_first.is_ok() {
-            tracing::warn!(who, "no connection with this node: {advice}");
+            tracing::warn!(who, "cannot link with another node: {advice}");
         }
     }
 

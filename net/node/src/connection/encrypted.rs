@@ -214,7 +214,7 @@ impl Connection {
         if let Some(tls) = &process.tls
             && tls.may_log_refusal(dispatcher.now().time)
         {
-            tracing::warn!(client = %self.socket.address(), "no TLS connection: {reason}");
+            tracing::warn!(client = %self.socket.address(), "a TLS handshake failed: {reason}");
         }
     }
 

@@ -37,7 +37,7 @@ pub(crate) fn report_drain(process: &Process) -> Option<Unsaved> {
     }
     let Unsaved { ranges, writes } = unsaved;
     if status.is_cluster_stopping {
-        tracing::info!("no member stays, so the cluster's keys are gone");
+        tracing::info!("all nodes are stopping, so none takes over the keys, and they are gone");
         return None;
     }
     tracing::warn!(

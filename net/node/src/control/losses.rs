@@ -65,13 +65,13 @@ impl Control<'_> {
             tracing::warn!(
                 ranges,
                 writes_behind,
-                "promoted copies that were at least {writes_behind} writes behind"
+                "after a failover, this node is the primary of ranges in which it lacks at least {writes_behind} writes"
             );
         } else if ranges > 0 {
             tracing::info!(
                 ranges,
                 writes_behind,
-                "promoted copies that were not missing any known write"
+                "after a failover, this node is the primary of more ranges; no write is known to be lost"
             );
         }
     }
@@ -86,7 +86,7 @@ impl Control<'_> {
             self.logs_unmerged_at = now.plus_ms(UNMERGED_LOG_MS);
             tracing::error!(
                 keys,
-                "keys are lost: this node had them, but clients have written them since, they are too old or too large, or their database is gone"
+                "keys are lost: this node could not restore them to the cluster. Clients have written them since, they are too old or too large, or their database is gone"
             );
         }
     }

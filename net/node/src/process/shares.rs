@@ -41,7 +41,7 @@ impl Process {
         self.change_shares(|records, stamp| self.put_share(rule, records, stamp))?;
         if !self.shares.has_file() {
             tracing::warn!(
-                "without --snapshot-dir the rule of the share {} ends with this process; add it to the configuration",
+                "the share {} will be forgotten at a restart; add its rule to the configuration, or set --snapshot-dir",
                 rule.name
             );
         }
