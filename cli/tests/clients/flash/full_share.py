@@ -45,6 +45,17 @@ def large_writes_of_each_kind_evict_nothing(context):
         wait_until(lambda: listed(link)["app"]["bytes"] <= 24 << 20, 20, "the share is back at its maximum")
 
 
+@check(timeout=120, shards=(2,), only="fulmar")
+def a_transaction_that_edits_values_on_flash_evicts_nothing(context):
+    with flash_flags(max_memory="32MiB") as flags, context.serve(**flags) as server, Connection(server.port, 60) as link:
+        old = pairs("old", 35_000, 1_500)
+        send_all(link, [("SET", *pair) for pair in old])
+        for edited in old[:4_500], old[4_500:9_000]:
+            send_all(link, [("MULTI",), *(("APPEND", key, "x") for key, _ in edited), ("EXEC",)])
+            require(info(link, "evicted_keys") == 0, f"{info(link, 'evicted_keys')} keys were evicted")
+            require(all(link.ok("GET", key) == value + b"x" for key, value in edited[::50]), "an edit is missing")
+
+
 @check(timeout=120, **ONCE)
 def a_write_that_stores_nothing_there_costs_the_share_nothing(context):
     """These values are too short for flash."""

@@ -83,7 +83,7 @@ impl Dispatcher<'_> {
     #[cold]
     pub(super) fn collect_room(
         &mut self,
-        commands: &[Command<'_>],
+        (commands, edited_bytes): (&[Command<'_>], usize),
         (key, shards): (&Key<'_>, &ShardMask),
         tokens: &mut Tokens<'_>,
     ) -> Attempt<bool> {
@@ -95,7 +95,7 @@ impl Dispatcher<'_> {
             .remove(&name)
             .unwrap_or_else(|| Room {
                 charge: Charge::new(Account::Commands, budget),
-                wanted_bytes: self.growth_by(commands, key, tokens),
+                wanted_bytes: self.growth_by(commands, edited_bytes, key, tokens),
                 grown_at: now.time,
                 asked_at: now.time,
             });
@@ -113,6 +113,7 @@ impl Dispatcher<'_> {
     fn growth_by(
         &self,
         commands: &[Command<'_>],
+        edited_bytes: usize,
         first: &Key<'_>,
         tokens: &mut Tokens<'_>,
     ) -> usize {
@@ -130,7 +131,7 @@ impl Dispatcher<'_> {
         let storing = commands
             .iter()
             .filter(|command| stores(command) && command.0.scope != Scope::Script);
-        let bytes: usize = storing.map(growth_of).sum();
+        let bytes = edited_bytes + storing.map(growth_of).sum::<usize>();
         let shares = budget.shares();
         let share = shares.of_key(first.database(), first.bytes());
         let bytes_max = match self.process.flash {

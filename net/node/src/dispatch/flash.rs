@@ -2,7 +2,7 @@
 
 use fulmar_cluster::ShardIndex;
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
-use fulmar_engine::{Database, Key, Time};
+use fulmar_engine::{Database, Item, Key, Time};
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Fetched, Flash, Placement, Shard, Stubs};
 
@@ -11,6 +11,7 @@ use super::fiber::Fiber;
 use super::halt::{Attempt, Event};
 use super::held_shards::HeldShards;
 use super::prepare::Command;
+use super::room::{LARGE_BYTES, stores};
 use super::waits::Wake;
 use crate::flash::Waiting;
 use crate::host::ConnectionId;
@@ -54,6 +55,11 @@ fn read_keys<'k>(
             let (shard, key) = placement.place(key);
             (shard, key.in_database(database))
         })
+}
+
+fn remove_repeats(keys: &mut Vec<(ShardIndex, Key<'_>)>) {
+    keys.sort_unstable_by_key(|(_, key)| (key.range(), key.bytes()));
+    keys.dedup_by_key(|(_, key)| (key.range(), key.bytes()));
 }
 
 fn is_stub((shard, key): &(ShardIndex, Key<'_>), tokens: &mut Tokens<'_>) -> bool {
@@ -112,8 +118,7 @@ impl<'n> Dispatcher<'n> {
             }
             .extend(keys.filter(|key| is_stub(key, tokens)));
         }
-        stubs.sort_unstable_by_key(|(_, key)| (key.range(), key.bytes()));
-        stubs.dedup_by_key(|(_, key)| (key.range(), key.bytes()));
+        remove_repeats(&mut stubs);
         // A script can also fetch its strings one by one.
         if of_scripts.is_empty()
             || self.try_fetch(&[&stubs[..], &of_scripts].concat(), tokens)? == Fetched::TooLong
@@ -126,6 +131,44 @@ impl<'n> Dispatcher<'n> {
             false => Flash::use_all(&stubs, tokens),
         }
         Ok(())
+    }
+
+    /// The memory that the edits of these commands will take, since an edited string is stored plain and in memory.
+    /// If it is much, this waits for the strings first: their reads would use up the room that is collected for the edits.
+    pub(super) fn await_edited_strings(
+        &mut self,
+        commands: &[Command<'_>],
+        database: Database,
+        tokens: &mut Tokens<'n>,
+    ) -> Attempt<usize> {
+        if self.disk.is_none() {
+            return Ok(0);
+        }
+        let (now, mut keys, mut bytes) = (self.now().time, Vec::new(), 0);
+        let edits = commands
+            .iter()
+            .filter(|command| stores(command) && command.0.scope != Scope::Script);
+        for (spec, args) in edits {
+            keys.extend(read_keys(
+                spec,
+                args,
+                (database, &self.placement),
+                self.process,
+            ));
+        }
+        keys.retain(|(shard, _)| tokens.holds(*shard));
+        remove_repeats(&mut keys);
+        for (shard, key) in &keys {
+            let cache = tokens.shard(*shard).cache();
+            if let Some(item) = cache.peek(key, now).filter(Item::is_string) {
+                bytes += item.value().len().saturating_sub(cache.bytes_of(&item));
+            }
+        }
+        if bytes > LARGE_BYTES {
+            keys.retain(|key| is_stub(key, tokens));
+            self.fetch(&keys, tokens)?;
+        }
+        Ok(bytes)
     }
 
     fn fetch(&mut self, stubs: &Stubs<'_>, tokens: &mut Tokens<'n>) -> Attempt {

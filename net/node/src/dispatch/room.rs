@@ -114,7 +114,7 @@ pub(super) fn prepare_writes(
     lags.max().unwrap_or(Lag::None)
 }
 
-impl Dispatcher<'_> {
+impl<'n> Dispatcher<'n> {
     /// Whether a write of so many bytes could be refused even before memory is short, and so before shards check their writes.
     #[inline]
     pub(crate) fn is_large_claim(&self, bytes: impl FnOnce() -> usize) -> bool {
@@ -127,7 +127,7 @@ impl Dispatcher<'_> {
         &mut self,
         command: Command<'_>,
         (shard, key): (ShardIndex, &Key<'_>),
-        tokens: &mut Tokens<'_>,
+        tokens: &mut Tokens<'n>,
     ) -> Attempt {
         let (spec, args) = command;
         let bytes = bytes_of(&command);
@@ -158,7 +158,7 @@ impl Dispatcher<'_> {
         &mut self,
         commands: &[Command<'_>],
         (database, shards): (Database, &ShardMask),
-        tokens: &mut Tokens<'_>,
+        tokens: &mut Tokens<'n>,
     ) -> Attempt {
         let storing = || commands.iter().filter(|command| stores(command));
         let bytes @ 1.. = storing().map(bytes_of).sum::<usize>() else {
@@ -170,8 +170,10 @@ impl Dispatcher<'_> {
             let args = commands.iter().flat_map(|(_, args)| *args);
             self.await_claim(args.map(|arg| arg.len()), (key, shards), tokens)?;
         }
+        let edited_bytes = self.await_edited_strings(commands, database, tokens)?;
+        let bytes = bytes + edited_bytes;
         if let Some(key) = key.as_ref().filter(|_| bytes > LARGE_BYTES)
-            && self.collect_room(commands, (key, shards), tokens)?
+            && self.collect_room((commands, edited_bytes), (key, shards), tokens)?
         {
             return Ok(());
         }
