@@ -109,7 +109,7 @@ pub(super) fn fail_over(mut node: Node, waits: bool) -> Result<Ending, NodeError
         return Ok(Ending::Well);
     }
     let mut line = Line::new()?;
-    let started = Instant::now();
+    let (started, mut has_had_all) = (Instant::now(), false);
     while started.elapsed() < FAILOVER_MAX {
         let status = node.status()?;
         let count = status.primaries(&own);
@@ -117,11 +117,11 @@ pub(super) fn fail_over(mut node: Node, waits: bool) -> Result<Ending, NodeError
             "primary of {count} ranges (was {})",
             before.primaries(&own)
         ));
-        // The request may end a moment before the status shows its last hand-over.
-        let is_replica = status
+        // The request may end before the status shows its last hand-over, or after balancing has begun to undo it.
+        has_had_all |= status
             .member(&own)
-            .is_some_and(|member| member.replicas > 0);
-        if !status.failing_over && !is_replica {
+            .is_none_or(|member| member.replicas == 0);
+        if has_had_all && !status.failing_over {
             line.end();
             return Ok(Ending::Well);
         }

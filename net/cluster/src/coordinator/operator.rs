@@ -145,8 +145,8 @@ impl Coordinator {
         if self.operator.failovers.insert(from, until).is_none() || has_expired {
             self.requests.note_change();
         }
-        let delay_ms = self.config.rebuild_delay_ms;
-        self.operator.keep_until = self.now.plus_ms(delay_ms);
+        // While the request counts, balancing and the failover would undo each other.
+        self.operator.keep_until = until.max(self.now.plus_ms(self.config.rebuild_delay_ms));
     }
 
     /// Repeats the requests that were made here.

@@ -204,6 +204,23 @@ fn a_failover_makes_primaries_of_replicas_and_is_not_undone_at_once() {
 }
 
 #[test]
+fn balancing_does_not_fight_a_failover_without_a_rebuild_delay() {
+    let mut network = Network::new(3);
+    (network.nodes.values_mut()).for_each(|node| node.config.rebuild_delay_ms = 0);
+    let (now, mut counts) = (network.now, vec![network.primaries(3)]);
+    assert!(network.node(NodeId(3)).handle_fail_over(now));
+    for _ in 0..2_000 {
+        network.run(STEP_MS);
+        counts.push(network.primaries(3));
+    }
+    counts.dedup();
+    let turns = counts
+        .windows(3)
+        .filter(|three| (three[0] < three[1]) != (three[1] < three[2]));
+    assert_eq!(turns.count(), 1, "{counts:?}");
+}
+
+#[test]
 fn moves_rest_until_they_are_resumed() {
     let mut network = Network::new(2);
     let paused = Moves {
