@@ -25,8 +25,8 @@ use crate::{Cause, Change, KeyEvent};
 const TURN_MS: u64 = 100;
 /// After waiters have kept other commands waiting for a whole turn, none waits for them for this long.
 const LAPSE_MS: u64 = 1_000;
-/// Waiters that are gone are removed after this time, or when they may be half of all.
-const SWEEP_MS: u64 = 10_000;
+/// Waiters that are gone are removed after this time, or when they may be half of all. A group learns then that its stream has expired.
+const SWEEP_MS: u64 = 1_000;
 const SWEEP_COUNT_MIN: usize = 1_024;
 
 /// A command that waits for elements.
@@ -55,6 +55,12 @@ impl Waiter {
     /// Whether it was woken since its command last found nothing.
     pub fn is_woken(&self) -> bool {
         self.is_woken.load(Ordering::Acquire)
+    }
+
+    /// Whether its command runs although a key's waiters have their turns, and so gets a place behind them.
+    /// One whose timeout could pass meanwhile waits for them instead, lest it reports a key with elements as empty.
+    pub fn passes_others(&self, timeout_ms: Option<u64>) -> bool {
+        self.is_woken() || timeout_ms.is_none_or(|ms| ms > TURN_MS)
     }
 
     /// Lets the command take elements only from its first `count` keys, since another node's key comes before the others.

@@ -42,8 +42,8 @@ pub(crate) struct Footprint<'a> {
     pub(crate) reads_replicas: bool,
     /// Its client counts on finding all keys at this node.
     pub(crate) needs_all_ranges: bool,
-    /// It is a blocked command itself.
-    pub(crate) is_waiter: bool,
+    /// It is a blocked command, and does not wait for the others.
+    pub(crate) passes_waiters: bool,
     /// Its reads count as no use.
     pub(crate) is_untouched: bool,
     pub(crate) write_id: Option<WriteId>,
@@ -104,7 +104,7 @@ impl<'n> Dispatcher<'n> {
                         .for_each(|shard| self.settle_intents(shard, tokens));
                 }
                 // The parts of a watched transaction must follow their reservations at once.
-                let passes_waiters = footprint.is_waiter || guard.is_some();
+                let passes_waiters = footprint.passes_waiters || guard.is_some();
                 commands.iter().try_for_each(|&one| {
                     self.await_keys(one, (database, shards), passes_waiters, tokens)
                 })?;

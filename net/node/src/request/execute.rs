@@ -257,7 +257,10 @@ impl Client {
                 None => spec.is_on_data() && self.mode().reads_replicas,
             },
             needs_all_ranges: self.state.sees_one_server(dispatcher.is_whole()),
-            is_waiter: self.waiter.is_some(),
+            passes_waiters: self.waiter.as_ref().is_some_and(|waiter| {
+                let blocking = spec.blocks.and_then(|blocks| blocks(args).ok()?);
+                waiter.passes_others(blocking.and_then(|one| one.timeout_ms))
+            }),
             is_untouched: self.state.is_no_touch,
             write_id: self.state.write_id,
         }
