@@ -1,12 +1,14 @@
 """The Sentinel port with TLS, without a password, before its node has joined, and as an operator uses it."""
 
+import time
+
 from certificates import Certificates
 from checks import check
 from cluster import Cluster
 from cluster_tls import files
 from harness import free_port, require, wait_until
 from redis_py import equal
-from resp import Connection
+from resp import Connection, encode
 from sentinel.failover import ONCE, ask, fields, master_of, three_sentinels
 from tls import trusting
 
@@ -30,6 +32,38 @@ def any_sentinel_fails_over_and_counts_the_dead(context):
         wait_until(lambda: master_of(cluster).is_running, 20, "a live master")
         wait_until(lambda: flags() == [b"s_down,sentinel,disconnected", b"sentinel"], 10, "the dead one is listed")
         equal(fields(ask(node, "SENTINEL", "MASTER", "mymaster"))["num-other-sentinels"], b"2", "the count")
+
+
+@check(timeout=120, **ONCE)
+def a_failover_outwaits_a_long_script(context):
+    with three_sentinels(context, layout="whole", script_time_limit=25_000) as cluster:
+        (_, _, primary, (replica,)), = cluster.map()
+        with primary.connect(60) as link:
+            link.send(encode("EVAL", "redis.call('SET', 'a', 1) while true do end", 0))
+            time.sleep(0.5)
+            ask(replica, "SENTINEL", "FAILOVER", "mymaster")
+            require("script-time-limit" in str(reply := link.reply()), reply)
+        wait_until(lambda: master_of(cluster) is replica, 20, "there is another master")
+
+
+@check(timeout=30, **ONCE)
+def a_sentinel_answers_during_a_pause(context):
+    with context.serve(sentinel_port=(port := free_port())) as server, Connection(port, 10) as link, Connection(server.port) as main:
+        main.ok("CLIENT", "PAUSE", 600_000, "ALL")
+        equal(int(link.ok("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")[1]), server.port, "the master")
+        equal(link.ok("PING"), b"PONG", "the reply to PING")
+        main.ok("CLIENT", "UNPAUSE")
+
+
+@check(timeout=60, **ONCE)
+def a_replica_has_all_keyspace_events(context):
+    with three_sentinels(context, layout="whole", notify_keyspace_events="KA") as cluster:
+        (_, _, primary, (replica,)), = cluster.map()
+        with Connection(replica.replica_port, 10) as listener:
+            listener.ok("SUBSCRIBE", "__keyspace@0__:a")
+            primary.call("SET", "a", 1)
+            primary.call("DEL", "a")
+            equal([listener.reply()[2] for _ in range(2)], [b"set", b"del"], "the events")
 
 
 @check(timeout=30, **ONCE)

@@ -2,7 +2,7 @@
 //! same one, since some clients go by the announcement of whichever node they have subscribed to.
 
 use fulmar_cluster::FormatLevel;
-use fulmar_cluster::coordinator::timing::{OPERATOR_REQUEST_MS, SILENT_MS};
+use fulmar_cluster::coordinator::timing::SILENT_MS;
 use fulmar_commands::is;
 use fulmar_commands::server::SentinelCommand;
 use fulmar_commands::table::{CommandSpec, Flags};
@@ -11,7 +11,7 @@ use fulmar_protocol::{CommandError, ReplySink};
 
 use super::NodeHandle;
 use crate::client::state::ClientState;
-use crate::cluster::map::sentinel::{Instance, quorum_of};
+use crate::cluster::map::sentinel::{FAILOVER_MS_MAX, Instance, quorum_of};
 use crate::cluster::map::view::ClusterView;
 use crate::cluster::operator_requests::AdminRequest;
 use crate::host::socket::ClientAddress;
@@ -140,7 +140,7 @@ pub(super) fn answer(
                 .zip(master.member)
                 .map_or(0, |(view, (id, _))| view.config_epoch(id).0);
             let [epoch, down_ms, failover_ms] =
-                [epoch, SILENT_MS, OPERATOR_REQUEST_MS].map(|number| number.to_string());
+                [epoch, SILENT_MS, FAILOVER_MS_MAX].map(|number| number.to_string());
             let flags = match master.member {
                 _ if master.is_down => "s_down,master,disconnected",
                 Some((id, _)) if sentinels.disconnected == Some(id) => "master,disconnected",
@@ -263,10 +263,13 @@ fn fail_over(replicas: &[&Instance], node: &NodeHandle<'_, '_>) -> Result<(), Co
         None => Err(CommandError::script(
             "NOGOODSLAVE No suitable replica to promote",
         )),
-        Some((view, (id, _))) if id == view.own() => node.submit(AdminRequest::FailOver),
-        Some((view, _)) if view.topology().format_level() < FormatLevel::BACKUPS => Err(
-            CommandError::Other("below format level 4, send this to a replica"),
-        ),
+        Some((view, (id, _)))
+            if id != view.own() && view.topology().format_level() < FormatLevel::BACKUPS =>
+        {
+            Err(CommandError::Other(
+                "below format level 4, send this to a replica",
+            ))
+        }
         Some((_, (id, _))) => node.submit(AdminRequest::FailOverTo(id)),
     }
 }

@@ -393,6 +393,11 @@ impl Entry {
         self.is_plain.load(Ordering::Relaxed)
     }
 
+    /// Whether it gets the keyspace events of other nodes. In the layout `whole`, a replica stands for all keys too.
+    pub(crate) fn gets_all_events(&self, is_whole: bool) -> bool {
+        self.is_plain() || is_whole && self.is_at(Endpoint::Replica)
+    }
+
     pub(crate) fn is_encrypted(&self) -> bool {
         lock(&self.state).is_encrypted
     }

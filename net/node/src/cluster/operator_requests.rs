@@ -28,7 +28,7 @@ pub(crate) enum AdminRequest {
     Rebalance(Moves),
     /// Become the primary of all ranges of which this node has replicas.
     FailOver,
-    /// Ask another node to do so.
+    /// Ask a replica of the sole primary to do so, until it has.
     FailOverTo(fulmar_cluster::NodeId),
     /// Propose another layout.
     Layout(Layout),

@@ -1,13 +1,12 @@
 //! Does the work of a Sentinel: watches the master, greets the other Sentinels, and tells clients of changes.
 
 use bytes::{Buf, BufMut, TryGetError};
-use fulmar_cluster::coordinator::timing::OPERATOR_REQUEST_MS;
 use fulmar_cluster::datagram::DatagramKind;
 use fulmar_cluster::{Incarnation, NodeId, Term, Time};
 use fulmar_protocol::command::Publication;
 
 use super::Control;
-use crate::cluster::map::sentinel::{Instance, Sentinels, quorum_of};
+use crate::cluster::map::sentinel::{FAILOVER_MS_MAX, Instance, Sentinels, quorum_of};
 use crate::cluster::map::view::ClusterView;
 use crate::dispatch::Dispatcher;
 use crate::locks::lock;
@@ -68,18 +67,22 @@ impl Control<'_> {
         }
     }
 
-    /// Has another node take over from the sole primary.
+    /// Has a replica take over from the sole primary.
     pub(super) fn begin_failover(&mut self, to: NodeId, now: Time) {
         self.sentinel.failover = self
             .sole_term()
-            .map(|term| (to, term, now.plus_ms(OPERATOR_REQUEST_MS)));
+            .map(|term| (to, term, now.plus_ms(FAILOVER_MS_MAX)));
         self.repeat_failover(now);
     }
 
     pub(super) fn repeat_failover(&mut self, now: Time) {
         match self.sentinel.failover {
             Some((to, term, until)) if now < until && self.sole_term() == Some(term) => {
-                self.send_datagram(to, DatagramKind::Failover, &term.0.to_le_bytes());
+                let request = term.0.to_le_bytes();
+                match to == self.shared.own {
+                    true => self.handle_failover(&request, now),
+                    false => self.send_datagram(to, DatagramKind::Failover, &request),
+                }
             }
             _ => self.sentinel.failover = None,
         }
@@ -90,6 +93,7 @@ impl Control<'_> {
         if self
             .sole_term()
             .is_some_and(|term| term.0.to_le_bytes() == request)
+            && !self.coordinator.is_failing_over()
         {
             self.has_input |= self.coordinator.handle_fail_over(now);
         }

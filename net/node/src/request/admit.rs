@@ -144,7 +144,10 @@ impl Client {
         };
         let is_exec = spec.id == CommandId::EXEC;
         let writes = is_write(spec, args) || is_exec && self.transaction.any_queued(is_write);
-        let is_paused = !is_exempt && (!only_writes || writes);
+        // A Sentinel answers while its master is paused.
+        let is_for_sentinel = !(writes || is_exec || spec.is_on_data())
+            && sentinel::is_sentinel_for(&self.state, dispatcher.process());
+        let is_paused = !is_exempt && !is_for_sentinel && (!only_writes || writes);
         if is_paused {
             dispatcher.waits.wake_by(Wake::Tick, Time(until.0));
         }

@@ -416,9 +416,10 @@ impl InboundNodeSession {
         };
         let process = context.dispatcher.process();
         if (self.generation.as_ref()).is_some_and(ConnectionGeneration::accept_published) {
-            let is_event = Publication::is_event(whole);
+            let (is_event, is_whole) =
+                (Publication::is_event(whole), context.dispatcher.is_whole());
             (process.pubsub).publish_here(&process.pushes, &message, |client| {
-                !is_event || client.is_plain()
+                !is_event || client.gets_all_events(is_whole)
             });
         }
         None

@@ -8,6 +8,9 @@ use fulmar_protocol::ReplySink;
 use super::endpoint::MemberView;
 use super::view::ClusterView;
 
+/// How long SENTINEL FAILOVER goes on trying. A hand-over waits for the master's scripts, which may take 30 s by default.
+pub(crate) const FAILOVER_MS_MAX: u64 = 60_000;
+
 /// What a Sentinel knows beyond the cluster's view.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sentinels {

@@ -77,11 +77,19 @@ pub(crate) fn news_of(
     {
         add(LIBRARIES, &dispatcher.scripts.library_records());
     }
+    let classes = || process.key_events.classes().to_bits().to_le_bytes();
+    if let ConnectionCommand::PubSub(PubSubCommand::Subscribe { kind, names }) = *command
+        && kind != ChannelKind::Shard
+        && client.gets_all_events(dispatcher.is_whole())
+        && names.iter().any(|name| names_key_events(kind, name))
+    {
+        process.key_events.add_plain_subscriber(client);
+        add(LISTENING, &classes());
+    }
     // A client that knows the map sends such commands to each node itself.
     if !client.is_plain() {
         return;
     }
-    let classes = || process.key_events.classes().to_bits().to_le_bytes();
     match *command {
         ConnectionCommand::Script(ScriptCommand::Load { text }) => add(SCRIPT, text),
         ConnectionCommand::Script(ScriptCommand::Flush) => add(NO_SCRIPTS, b""),
@@ -91,13 +99,6 @@ pub(crate) fn news_of(
             if process.key_events.has_plain_subscribers() {
                 add(LISTENING, &classes());
             }
-        }
-        ConnectionCommand::PubSub(PubSubCommand::Subscribe { kind, names })
-            if kind != ChannelKind::Shard
-                && names.iter().any(|name| names_key_events(kind, name)) =>
-        {
-            process.key_events.add_plain_subscriber(client);
-            add(LISTENING, &classes());
         }
         _ => {}
     }
