@@ -65,13 +65,13 @@ impl Control<'_> {
             tracing::warn!(
                 ranges,
                 writes_behind,
-                "after a failover, this node is the primary of ranges in which it lacks at least {writes_behind} writes"
+                "a failover has promoted this node, although it lacks at least {writes_behind} writes"
             );
         } else if ranges > 0 {
             tracing::info!(
                 ranges,
                 writes_behind,
-                "after a failover, this node is the primary of more ranges; no write is known to be lost"
+                "a failover has promoted this node; no write is known to be lost"
             );
         }
     }
