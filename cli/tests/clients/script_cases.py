@@ -9,6 +9,7 @@ from acl_rules import without
 
 # Each script runs after SET s str, SET n 10. Its keys follow ` <- `, and its arguments follow a comma. Indented lines
 # continue the script above. Behaviour that C leaves undefined, such as converting 2^63 to an integer, is omitted.
+# So are arguments such as 0.1, which the referee writes with 17 digits, unlike later releases.
 GIVEN = {
     "replies": r"""
 return 1
@@ -125,7 +126,7 @@ return {#redis.call('time'), type(redis.call('time')[1])}
 return {redis.call('expire', 's', 100), redis.call('ttl', 's'), redis.call('ttl', 'n'), redis.call('ttl', 'x')}
 return {redis.call('set', 's', 'x', 'ex', 1e2), redis.call('ttl', 's'), redis.call('persist', 's')}
 redis.call('set', KEYS[1], 1, 'px', 20) for i = 1, 2e7 do end return redis.call('get', KEYS[1]) <- k
-local t = {} for i, v in ipairs({1.5, 0.1, 1/3, 3.0, -7, 1e15, 1e16, 2^52, 2^53, -2^53, 1e17, 1e100, 1234567.891})
+local t = {} for i, v in ipairs({1.5, 0.125, 3.0, -7, 1e15, 1e16, 2^52, 2^53, -2^53, 1e100, 1234567.875})
     do redis.call('set', 'k', v) t[i] = redis.call('get', 'k') end return t
 return {redis.call('set', 1, 2), redis.call('get', '1'), redis.call('append', 1, 3.0), redis.call('incrby', 1, 1e3)}
 return redis.call('incrby', 'n', 2.5)
