@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use fulmar_engine::{
     Cache, Collection, CollectionType, Config, Direction, Editor, Eviction, Expiry, FieldDeadline,
-    Key, KeyHasher, Progress, Put, ShareId, StoreError, Time,
+    Key, KeyHasher, LongReadId, Progress, Put, ShareId, StoreError, Time,
 };
 
 const HASHER: KeyHasher = KeyHasher::new([1, 2, 3, 4]);
 const KEYS_COUNT: usize = 12;
 const CALLS_PER_CHECK: usize = 8;
+const READS_MAX: usize = 3;
 
 type Pair = (Vec<u8>, Vec<u8>);
 
@@ -209,6 +210,8 @@ struct World {
     models: [Model; KEYS_COUNT],
     now: Time,
     limit: usize,
+    /// The long reads: the number of the key that each began with, and the elements that it has yet to find.
+    reads: Vec<(usize, LongReadId, VecDeque<Pair>)>,
 }
 
 /// The last keys are too long for a packed collection.
@@ -294,6 +297,32 @@ impl World {
             _ => self.edit(number, maker, count, shape),
         }
         self.compare(number, maker);
+        self.read_on(number);
+    }
+
+    /// Takes a step of each long read, and may begin one. Whatever happens to its key, a read finds no other elements.
+    fn read_on(&mut self, number: usize) {
+        let (cache, now) = (&mut self.cache, self.now);
+        self.reads.retain_mut(|(number, id, expected)| {
+            let left_count = expected.len() * 7 / 8;
+            let progress = with_key(*number, |key| {
+                cache.long_read_step((key, *id), now, &mut |one| {
+                    let found = (one.name.bytes().to_vec(), one.value.bytes().to_vec());
+                    assert!(expected.pop_front() == Some(found), "a wrong element");
+                    expected.len() > left_count
+                })
+            });
+            assert!(progress != Progress::Done || expected.is_empty());
+            progress == Progress::More
+        });
+        with_key(number, |key| {
+            let all = cache.peek(key, now).and_then(|item| item.collection());
+            if let Some(all) = all.filter(|all| !all.is_packed() && self.reads.len() < READS_MAX) {
+                let expected = elements(&all, Direction::Forward);
+                let id = cache.long_read_begin(key, (0..expected.len(), Direction::Forward), now);
+                self.reads.push((number, id, expected.into()));
+            }
+        });
     }
 
     /// The timers lead to all expired fields.
@@ -397,7 +426,9 @@ pub(crate) fn run(data: &[u8]) -> u64 {
         models: Default::default(),
         now: Time(0),
         limit,
+        reads: Vec::new(),
     };
+    world.cache.set_kept_trees_bytes_max(limit / 3);
     if input.below(2) == 0 {
         world.cache.stamp_collections();
     }
@@ -503,6 +534,40 @@ fn a_long_read_has_the_elements_of_its_beginning() {
                 cache.long_read_step((key, id), now, &mut |_| true),
                 Progress::GivenUp
             );
+        });
+    }
+}
+
+#[test]
+#[cfg_attr(miri, ignore)]
+fn a_deleted_tree_is_kept_for_its_reader_until_a_write_needs_the_memory() {
+    for (kept_bytes_max, written_count, expected) in [
+        (8 << 20, 1_000, Progress::Done),
+        (8 << 20, 30_000, Progress::GivenUp),
+        (1 << 20, 1_000, Progress::GivenUp),
+    ] {
+        let (mut config, now) = (Config::new(5 << 20, HASHER), Time(0));
+        config.eviction = Eviction::Never;
+        let mut cache = Cache::new(config).expect("enough memory");
+        cache.set_kept_trees_bytes_max(kept_bytes_max);
+        with_key(0, |key| {
+            let fill = |cache: &mut Cache, count, byte| {
+                let act = |editor: &mut Editor<'_>| {
+                    (0..count).try_for_each(|rank| editor.insert(rank, &[byte; 100]))
+                };
+                assert_eq!(
+                    cache.edit_collection(key, CollectionType::List, now, act),
+                    Ok(Ok(()))
+                );
+            };
+            fill(&mut cache, 30_000, b'o');
+            let id = cache.long_read_begin(key, (0..30_000, Direction::Forward), now);
+            cache.delete(key, now);
+            fill(&mut cache, written_count, b'n');
+            cache.check_integrity();
+            let progress =
+                cache.long_read_step((key, id), now, &mut |one| one.name.bytes()[0] == b'o');
+            assert_eq!(progress, expected);
         });
     }
 }

@@ -200,7 +200,8 @@ impl Cache {
 
     /// Empties a page for [`give_up`](Self::give_up), by moving or evicting items; false if none can be emptied.
     pub fn empty_page(&mut self) -> bool {
-        self.slab.resident_max() > PAGES_COUNT_MIN && (self.drop_flushed() || self.give_up_page())
+        self.slab.resident_max() > PAGES_COUNT_MIN
+            && (self.drop_flushed() || self.give_up_page() || self.give_up_kept_tree(None))
     }
 
     /// How much higher [`set_memory_bytes_max`](Self::set_memory_bytes_max) can set the limit.

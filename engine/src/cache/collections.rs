@@ -1,6 +1,6 @@
 //! Collections as the values of keys: editing one, building one out of sight, and giving one another key.
 //!
-//! A tree that no key has yet hangs under an *anchor*: a pinned item without a key, which is in no index or list.
+//! A tree that no key has hangs under an *anchor*: a pinned item that is in no index or list.
 
 use crate::ShareId;
 use crate::cache::Cache;
@@ -72,7 +72,7 @@ impl Cache {
         let mut content = self.open_collection(old, kind)?;
         let deadline = old.and_then(|old| self.deadline(old));
         let (was_tree, generation) = (matches!(content, Content::Tree(_)), self.handle_generation);
-        self.long_reads.watch(was_tree.then_some(key));
+        self.long_reads.watch(old);
         let share = self.share_of(key);
         let mut editor = Editor::new(self, &mut content, kind, share);
         let result = act(&mut editor);
@@ -238,7 +238,6 @@ impl Cache {
         key: &Key<'_>,
         deadline: Option<Time>,
     ) -> Result<Handle, StoreError> {
-        self.long_reads.give_up(Some(key));
         let flags = self.wheel.form(deadline).flag() | Meta::CHAIN | Meta::ENCODED;
         let layout = Layout::new(key.bytes().len(), 0, flags);
         let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");
@@ -255,6 +254,7 @@ impl Cache {
         let roots = Extensions::chain(&self.slab, from, self.slab.meta(from));
         give_roots(&mut self.slab, to, roots);
         give_roots(&mut self.slab, from, Segments::NONE);
+        self.long_reads.hand_over(from, to);
     }
 
     /// Gives the tree of `from` and its deadline to another key, and deletes `from`. O(1). False, and nothing has
@@ -363,11 +363,14 @@ impl Cache {
 
     pub(super) fn new_anchor(&mut self, share: ShareId) -> Result<Handle, StoreError> {
         let anchor = self.new_tree_item(share, &Key::new(b"", 0, 0), None)?;
-        self.slab
-            .set_meta(anchor, self.slab.meta(anchor).into_zombie());
-        self.pin_chunk(anchor);
-        self.anchors.push(anchor);
+        self.make_anchor(anchor);
         Ok(anchor)
+    }
+
+    pub(super) fn make_anchor(&mut self, item: Handle) {
+        self.slab.set_meta(item, self.slab.meta(item).into_zombie());
+        self.pin_chunk(item);
+        self.anchors.push(item);
     }
 
     pub(super) fn free_anchor(&mut self, anchor: Handle) {
@@ -414,6 +417,7 @@ impl Cache {
 
     /// Forgets all trees, whose chunks a flush is about to free.
     pub(super) fn forget_trees(&mut self) {
+        self.end_all_reads();
         while let Some(&anchor) = self.anchors.last() {
             self.free_anchor(anchor);
         }

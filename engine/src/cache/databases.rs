@@ -42,7 +42,6 @@ impl Cache {
         two: Database,
         follow: impl FnOnce(&mut Self),
     ) {
-        self.long_reads.give_up(None);
         self.index.swap(one, two, self.wheel.count());
         if one.0.max(two.0) < self.config.databases_count && !self.shares.are_alike(one, two) {
             self.begin_relocation();

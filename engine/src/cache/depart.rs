@@ -72,9 +72,12 @@ impl Cache {
         self.free_item(handle, meta);
     }
 
-    /// Frees the chunks of an item or a zombie.
+    /// Frees the chunks of an item or a zombie, unless long reads still need its tree.
     pub(super) fn free_item(&mut self, handle: Handle, meta: Meta) {
         if meta.is_tree() {
+            if self.keep_for_reads(handle) {
+                return;
+            }
             self.bury_tree(handle, meta);
         } else if meta.has(Meta::ENCODED) {
             self.count_encoded(handle, -1);

@@ -114,7 +114,7 @@ impl<'c> Editor<'c> {
         };
         let put = match packed {
             Some(put) => put,
-            None if self.cache.long_reads.are_edited => {
+            None if self.cache.long_reads.are_edited() => {
                 self.save_named(name);
                 let put = self.put_in_tree((name, value), deadline);
                 (self.view().rank_of(name).into_iter()).for_each(|rank| self.note_added(rank));
@@ -156,7 +156,7 @@ impl<'c> Editor<'c> {
         let Some(old) = self.cache.tree_mut(item).read().find(name) else {
             return Ok(());
         };
-        if self.cache.long_reads.are_edited {
+        if self.cache.long_reads.are_edited() {
             let rank = self.cache.tree_mut(item).read().rank_of(old);
             self.save(rank..rank + 1);
             self.note_added(rank);
@@ -323,7 +323,7 @@ impl<'c> Editor<'c> {
     /// Tells the key's long reads that the elements with these ranks are about to go.
     #[inline]
     fn save(&mut self, ranks: Range<usize>) {
-        if let (true, Content::Tree(item)) = (self.cache.long_reads.are_edited, &self.content) {
+        if let (true, Content::Tree(item)) = (self.cache.long_reads.are_edited(), &self.content) {
             let tree = Tree::new(&self.cache.slab, &self.cache.config.hasher, *item);
             self.cache.long_reads.note_removed(&tree.into(), ranks);
         }
@@ -331,7 +331,7 @@ impl<'c> Editor<'c> {
 
     #[inline]
     fn save_named(&mut self, name: &[u8]) {
-        if self.cache.long_reads.are_edited
+        if self.cache.long_reads.are_edited()
             && let Some(rank) = self.view().rank_of(name)
         {
             self.save(rank..rank + 1);
@@ -340,7 +340,7 @@ impl<'c> Editor<'c> {
 
     #[inline]
     fn note_added(&mut self, rank: usize) {
-        if self.cache.long_reads.are_edited {
+        if self.cache.long_reads.are_edited() {
             self.cache.long_reads.note_added(rank);
         }
     }

@@ -57,6 +57,7 @@ impl Cache {
             })
             || was_sealed
             || self.drop_flushed()
+            || self.give_up_kept_tree(Some(share))
     }
 
     /// Completes the evacuation that `start` begins. False if no room was made.
@@ -400,6 +401,7 @@ impl Cache {
         if meta.has(Meta::CHAIN) {
             let chain = Extensions::chain(&self.slab, to, meta);
             self.give_segments(to, chain);
+            self.long_reads.hand_over(from, to);
         }
         let (range, hash) = self.range_and_hash(from);
         self.index.replace(&mut self.slab, range, hash, from, to);

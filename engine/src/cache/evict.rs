@@ -122,6 +122,7 @@ impl Cache {
             || self.drop_flushed()
             || self.is_divided() && self.empty_page_of(share)
             || self.grow_limit(self.last_need_of(share))
+            || self.give_up_kept_tree(None)
             || self.evict_stub_of(share)
     }
 
@@ -262,6 +263,7 @@ impl Cache {
             }
             self.sample_evicted(handle, hash);
             self.remember(handle, hash);
+            self.long_reads.give_up(handle);
         }
         self.remove_entry(range, hash, handle);
     }

@@ -55,7 +55,7 @@ impl Cache {
             }
         }
         self.trees.free_dead(&mut self.slab, work_max);
-        self.long_reads.drop_idle(now);
+        self.end_idle_reads(now);
         let has_more = self.return_unneeded()
             | self.remove_flushed(work_max)
             | (self.sort(work_max)

@@ -81,6 +81,7 @@ impl Cache {
         layout.write_key(&mut self.slab, new, key.bytes());
         let segments = Extensions::chain(&self.slab, handle, old);
         self.give_segments(new, segments);
+        self.long_reads.hand_over(handle, new);
         let stamp = Extensions::stamp(&self.slab, handle, old);
         Extensions::set_stamp(&mut self.slab, new, meta, stamp);
         self.write_attributes(new, attributes);

@@ -21,6 +21,7 @@ impl Cache {
         self.check_lists();
         self.check_compressed();
         self.check_field_timers();
+        self.check_long_reads();
         self.wheel.check_integrity(&self.slab);
         let leased_chunks = self.check_leases(&mut owned);
         self.check_trees(&mut owned);

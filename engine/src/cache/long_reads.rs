@@ -7,13 +7,19 @@
 //! at first        | wanted 9                                    |
 //! two edits later | wanted 2 | saved | wanted 3 | new 1 | wanted 3 |
 //! ```
+//!
+//! A read follows its tree, not its key. If the key is deleted or replaced, the tree is *kept* until its last read ends.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use crate::ShareId;
 use crate::cache::Cache;
+use crate::cache::editor::Content;
 use crate::collection::{Collection, Direction, Element, FieldDeadline};
+use crate::item::Kind;
 use crate::key::{Database, Key};
+use crate::slab::Handle;
 use crate::time::Time;
 
 /// The memory of all long reads of a cache. One that needs more is given up.
@@ -22,6 +28,8 @@ const BYTES_MAX: usize = 4 << 20;
 const SAVED_AT_ONCE_MAX: usize = 1_024;
 /// So is one that is not read for this long, since its reader is gone.
 const IDLE_MS_MAX: u64 = 10_000;
+/// The size of a kept tree is estimated from this many elements.
+const SAMPLES_MAX: usize = 64;
 
 /// Trees that take less together are all read quickly.
 const LARGE_BYTES: usize = 256 << 10;
@@ -37,7 +45,7 @@ pub enum Progress {
     More,
     /// All have been visited.
     Done,
-    /// The key has lost the collection, or has changed too much.
+    /// The value was flushed or heavily changed, or its memory was needed.
     GivenUp,
 }
 
@@ -63,14 +71,16 @@ impl Run {
 
 struct LongRead {
     id: LongReadId,
+    /// The key that it began with. Each step must name it, since a client's rights are checked against that name.
     key: (Database, Box<[u8]>),
+    /// The item or anchor that has the tree now.
+    item: Handle,
     /// The present ranks that the runs cover.
     ranks: Range<usize>,
     runs: VecDeque<Run>,
     direction: Direction,
     bytes: usize,
     read_at: Time,
-    is_edited: bool,
 }
 
 impl LongRead {
@@ -180,40 +190,59 @@ impl LongRead {
 pub(super) struct LongReads {
     all: Vec<LongRead>,
     begun_count: u64,
-    /// The collection that is being edited has some.
-    pub(super) are_edited: bool,
+    /// The item that is being edited, if it has long reads.
+    edited: Option<Handle>,
+    /// The anchors of the kept trees, and their sizes in bytes.
+    kept: Vec<(Handle, usize)>,
+    kept_bytes_max: usize,
 }
 
 impl LongReads {
-    /// The edits that follow are of this key; `None` ends them.
+    /// The edits that follow are of this item; `None` ends them.
     #[inline]
-    pub(super) fn watch(&mut self, key: Option<&Key<'_>>) {
-        self.are_edited = false;
-        for one in &mut self.all {
-            one.is_edited = key.is_some_and(|key| one.is_of(key));
-            self.are_edited |= one.is_edited;
-        }
+    pub(super) fn watch(&mut self, item: Option<Handle>) {
+        self.edited = item.filter(|&item| self.is_read(item));
+    }
+
+    #[inline]
+    pub(super) fn are_edited(&self) -> bool {
+        self.edited.is_some()
+    }
+
+    #[inline]
+    fn is_read(&self, item: Handle) -> bool {
+        self.all.iter().any(|one| one.item == item)
+    }
+
+    fn of_edited(&mut self) -> impl Iterator<Item = &mut LongRead> {
+        let edited = self.edited;
+        (self.all.iter_mut()).filter(move |one| Some(one.item) == edited)
+    }
+
+    /// A tree has moved from one item to another.
+    pub(super) fn hand_over(&mut self, from: Handle, to: Handle) {
+        (self.all.iter_mut().filter(|one| one.item == from)).for_each(|one| one.item = to);
     }
 
     /// An element has been added at this rank.
     #[cold]
     pub(super) fn note_added(&mut self, rank: usize) {
         self.make_room(0);
-        (self.all.iter_mut().filter(|one| one.is_edited)).for_each(|one| one.note_added(rank));
+        self.of_edited().for_each(|one| one.note_added(rank));
     }
 
     /// The elements with these ranks are about to be removed.
     #[cold]
     pub(super) fn note_removed(&mut self, collection: &Collection<'_>, ranks: Range<usize>) {
         if ranks.len() > SAVED_AT_ONCE_MAX {
-            self.all.retain(|one| !one.is_edited);
+            self.all.retain(|one| Some(one.item) != self.edited);
             return;
         }
         for rank in ranks.rev() {
             let element = collection.at(rank);
             self.make_room(element.bytes_count());
-            let edited = self.all.iter_mut().filter(|one| one.is_edited);
-            edited.for_each(|one| one.note_removed(rank, element));
+            self.of_edited()
+                .for_each(|one| one.note_removed(rank, element));
         }
     }
 
@@ -221,28 +250,31 @@ impl LongReads {
     fn make_room(&mut self, bytes: usize) {
         let mut total: usize = self.all.iter().map(|one| one.bytes).sum();
         self.all.retain(|one| {
-            let stays = !one.is_edited || total + bytes <= BYTES_MAX;
+            let is_edited = Some(one.item) == self.edited;
+            let stays = !is_edited || total + bytes <= BYTES_MAX;
             match stays {
-                true => total += bytes * usize::from(one.is_edited),
+                true => total += bytes * usize::from(is_edited),
                 false => total -= one.bytes,
             }
             stays
         });
     }
 
-    /// Gives up those of a key that gets another tree; `None`: those of all keys.
-    pub(super) fn give_up(&mut self, key: Option<&Key<'_>>) {
-        self.all
-            .retain(|one| key.is_some_and(|key| !one.is_of(key)));
-    }
-
-    /// Gives up those whose readers are gone.
-    pub(super) fn drop_idle(&mut self, now: Time) {
-        self.all.retain(|one| now.0 <= one.read_at.0 + IDLE_MS_MAX);
+    /// Gives up the reads of an item.
+    #[inline]
+    pub(super) fn give_up(&mut self, item: Handle) {
+        if self.is_read(item) {
+            self.all.retain(|one| one.item != item);
+        }
     }
 }
 
 impl Cache {
+    /// Sets how much memory the trees of deleted keys may take while long reads still need them. At first it is none.
+    pub fn set_kept_trees_bytes_max(&mut self, bytes: usize) {
+        self.long_reads.kept_bytes_max = bytes;
+    }
+
     /// Begins a long read of the elements with these ranks. The key must have them, in a collection that is not packed.
     pub fn long_read_begin(
         &mut self,
@@ -250,43 +282,44 @@ impl Cache {
         (ranks, direction): (Range<usize>, Direction),
         now: Time,
     ) -> LongReadId {
-        self.long_reads.drop_idle(now);
+        self.end_idle_reads(now);
         self.long_reads.begun_count += 1;
         let id = LongReadId(self.long_reads.begun_count);
-        self.long_reads.all.push(LongRead {
+        let item = self
+            .find(key)
+            .filter(|&item| self.slab.meta(item).is_tree());
+        self.long_reads.all.extend(item.map(|item| LongRead {
             id,
             key: (key.database(), key.bytes().into()),
+            item,
             runs: [Run::Wanted(ranks.len())].into(),
             ranks,
             direction,
             bytes: 0,
             read_at: now,
-            is_edited: false,
-        });
+        }));
         id
     }
 
-    /// Visits the next elements of a long read of `key`, as long as `visit` says true. It ends unless there are more.
+    /// Visits the next elements of a long read that began at `key`, as long as `visit` says true. It ends unless there are more.
     pub fn long_read_step(
         &mut self,
         (key, id): (&Key<'_>, LongReadId),
         now: Time,
         visit: &mut dyn FnMut(Element<'_>) -> bool,
     ) -> Progress {
-        let is_meant = |one: &LongRead| {
-            one.id == id && (one.key.0, &*one.key.1) == (key.database(), key.bytes())
-        };
+        let is_meant = |one: &LongRead| one.id == id && one.is_of(key);
         let Some(index) = self.long_reads.all.iter().position(is_meant) else {
             return Progress::GivenUp;
         };
         let mut long_read = self.long_reads.all.swap_remove(index);
-        self.touch(key, now);
-        let collection = self.peek(key, now).and_then(|item| item.collection());
-        let Some(collection) = collection.filter(|one| !one.is_packed()) else {
-            return Progress::GivenUp;
-        };
-        long_read.read(&collection, visit);
+        self.observe(now);
+        if self.slab.meta(long_read.item).kind() == Kind::Item {
+            self.touch_handle(long_read.item);
+        }
+        long_read.read(&self.view(&Content::Tree(long_read.item)), visit);
         if long_read.runs.is_empty() {
+            self.free_unread_trees();
             return Progress::Done;
         }
         long_read.read_at = now;
@@ -296,7 +329,71 @@ impl Cache {
 
     /// Ends a long read early.
     pub fn long_read_end(&mut self, id: LongReadId) {
-        self.long_reads.all.retain(|one| one.id != id);
+        self.end_reads(|one| one.id == id);
+    }
+
+    /// Ends the long reads whose readers are gone.
+    pub(super) fn end_idle_reads(&mut self, now: Time) {
+        self.end_reads(|one| now.0 > one.read_at.0 + IDLE_MS_MAX);
+    }
+
+    pub(super) fn end_all_reads(&mut self) {
+        self.end_reads(|_| true);
+    }
+
+    fn end_reads(&mut self, is_meant: impl Fn(&LongRead) -> bool) {
+        self.long_reads.all.retain(|one| !is_meant(one));
+        self.free_unread_trees();
+    }
+
+    // --- kept trees ---
+
+    /// Turns an item that is about to be freed into the anchor of its tree. False if nobody reads the tree, or if it is too large.
+    #[cold]
+    pub(super) fn keep_for_reads(&mut self, item: Handle) -> bool {
+        if !self.long_reads.is_read(item) {
+            return false;
+        }
+        let bytes = Self::tree_bytes(&self.view(&Content::Tree(item)), SAMPLES_MAX);
+        let reads = &mut self.long_reads;
+        let kept_bytes: usize = reads.kept.iter().map(|&(_, bytes)| bytes).sum();
+        if kept_bytes + bytes > reads.kept_bytes_max {
+            reads.give_up(item);
+            return false;
+        }
+        reads.kept.push((item, bytes));
+        self.make_anchor(item);
+        true
+    }
+
+    /// Frees the oldest kept tree of a share, or of any, for a write that would be refused otherwise. False if there is none.
+    pub(super) fn give_up_kept_tree(&mut self, share: Option<ShareId>) -> bool {
+        let mut anchors = self.long_reads.kept.iter().map(|&(anchor, _)| anchor);
+        let found =
+            anchors.find(|&anchor| share.is_none_or(|one| one == self.slab.bin_of(anchor).share));
+        self.end_reads(|one| Some(one.item) == found);
+        found.is_some()
+    }
+
+    fn free_unread_trees(&mut self) {
+        while let Some(index) =
+            (self.long_reads.kept.iter()).position(|&(anchor, _)| !self.long_reads.is_read(anchor))
+        {
+            let (anchor, _) = self.long_reads.kept.remove(index);
+            self.free_anchor(anchor);
+        }
+    }
+
+    pub(super) fn check_long_reads(&self) {
+        for read in &self.long_reads.all {
+            let meta = self.slab.meta(read.item);
+            assert!(matches!(meta.kind(), Kind::Item | Kind::Zombie) && meta.is_tree());
+            let len = self.view(&Content::Tree(read.item)).len();
+            assert!(read.ranks.end <= len, "ranks of a long read");
+        }
+        for &(anchor, _) in &self.long_reads.kept {
+            assert!(self.long_reads.is_read(anchor), "tree is kept for nobody");
+        }
     }
 
     /// Whether its trees are large enough that reading one may take a millisecond.

@@ -167,6 +167,26 @@ def a_long_reply_evicts_next_to_nothing(context):
         require(link.ok("DBSIZE") > count * 0.95, f"{link.ok('DBSIZE')} of {count} keys are left")
 
 
+@check(timeout=60, **{**ONCE, "shards": (1,)})
+def a_long_reply_outlives_its_key(context):
+    """There is no memory to copy the reply, so it is read from the value while the client receives it."""
+    elements = [b"%010000d" % number for number in range(2_200)]
+    changes = ["DEL list", "SET list x", "PEXPIRE list 1", "RENAME list other", "MOVE list 1", "SWAPDB 0 1"]
+    with context.serve(max_memory="96MiB") as server, Connection(server.port, timeout=30) as link:
+        for change in changes:
+            link.ok("FLUSHALL")
+            pad(link, "", range(7_500))
+            pipeline(link, [("RPUSH", "list", element) for element in elements])
+            # A node learns at its next tick that it has a large key.
+            time.sleep(0.3)
+            with Connection(server.port, timeout=30) as reader:
+                reader.send(encode("LRANGE", "list", 0, -1))
+                reader.fill()
+                link.ok(*change.split())
+                pad(link, "later", range(500))
+                require(reader.reply() == elements, f"the reply has changed by {change}")
+
+
 @check(timeout=60, **ONCE)
 def a_full_server_is_drained(context):
     with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:

@@ -109,6 +109,7 @@ impl Balancer {
                 cache.size_ghost_for(
                     limit_of(cache).clamp(even_bytes, self.budget.limit().max(even_bytes)),
                 );
+                cache.set_kept_trees_bytes_max(self.budget.kept_trees_bytes_max());
                 cache.observe_used_in_all(in_all);
                 cache.begin_burst_period();
                 self.budget.observe(place, cache);

@@ -226,6 +226,11 @@ impl Budget {
         room.max(SHORT_REPLY_BYTES) / PART_COPIES
     }
 
+    /// How much a shard keeps of deleted collections whose replies are still being sent.
+    pub(super) fn kept_trees_bytes_max(&self) -> usize {
+        self.limit() / 3
+    }
+
     /// What would be available after evicting at most so much, going by the last tick.
     fn obtainable_bytes(&self, evicted_max: usize) -> isize {
         let sum = |all: &[AtomicUsize]| all.iter().map(|bytes| bytes.load(Relaxed)).sum::<usize>();

@@ -42,7 +42,7 @@ impl LongReply {
 
     fn break_off(&self, client: &mut Client, form: ReplyForm, out: &mut Vec<u8>) {
         tracing::warn!(
-            "a large reply was aborted: there was no memory to copy it, and its key was replaced or its client stopped reading"
+            "a large reply was aborted: there was no memory to copy it, and its value was flushed, evicted or heavily changed, or its client stopped reading"
         );
         if let ReplyForm::Node { request, .. } = form {
             Encoder::new(out).abort(request, self.sent_bytes);
