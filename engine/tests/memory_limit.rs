@@ -8,18 +8,19 @@ use std::{env, thread};
 use fulmar_engine::{Cache, Config, Eviction, Expiry, Key, KeyHasher, Populate, Time};
 
 const LIMIT_BYTES: usize = 256 << 20;
-/// The process's memory outside the cache: the code paged in so far, and the stack.
+/// The process's memory outside the cache: the stack and the allocator's own.
 const SLACK_BYTES: usize = 512 << 10;
 /// A partly used huge page stays resident, so memory may shrink by less than the reserved amount.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 const KEYS_COUNT: u64 = 6_000_000;
 
+/// Without the mapped code, of which the kernel pages in an amount that depends on the page cache.
 fn resident_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").expect("Linux");
     let line = status
         .lines()
-        .find(|line| line.starts_with("VmRSS:"))
-        .expect("VmRSS");
+        .find(|line| line.starts_with("RssAnon:"))
+        .expect("RssAnon");
     let kib = line.split_whitespace().nth(1).expect("a number");
     kib.parse::<usize>().expect("a number") * 1024
 }
