@@ -152,6 +152,13 @@ impl Cache {
         bytes.min(self.growth_bytes())
     }
 
+    /// See [`Supply::has_claim`].
+    pub(super) fn has_claim(&self) -> bool {
+        self.supply
+            .as_ref()
+            .is_some_and(|supply| supply.has_claim())
+    }
+
     /// Raises the limit by what the supply gives; false if that is nothing.
     pub(super) fn grow_limit(&mut self, need: Need) -> bool {
         let step_bytes = (self.config.memory_bytes_max / GROWTH_DIVISOR).max(GROWTH_BYTES_MIN);

@@ -1,7 +1,7 @@
 //! Multiple databases: flushing or swapping one takes a single step, whatever its size.
 
 use crate::cache::Cache;
-use crate::key::Database;
+use crate::key::{Database, Key};
 use crate::limits::{ADVANCE_WORK_MAX, DATABASES_COUNT_MAX};
 
 impl Cache {
@@ -27,6 +27,20 @@ impl Cache {
         } else {
             u16::MAX
         };
+    }
+
+    /// Allocates the table for the first key of a database; false if there is no room. Writes with a claim always get it,
+    /// since they must not fail halfway.
+    pub(super) fn open_database(&mut self, key: &Key<'_>) -> bool {
+        self.index.add_database(key.range());
+        self.fit_budget();
+        self.refill_reserve();
+        let fits = !self.slab.is_over() || self.can_restore_reserve() || self.has_claim();
+        if !fits {
+            self.index.remove_database(key.database());
+            self.count_pages();
+        }
+        fits
     }
 
     /// Swaps the items of two databases. O(databases), plus the cost of a lower limit, since one of them may need its

@@ -300,6 +300,9 @@ impl Cache {
             self.free_item(handle, self.slab.meta(handle));
             return Err(StoreError::DatabaseClosed);
         }
+        if self.index.lacks_database(range) {
+            return self.enter_full_index(key, handle);
+        }
         let entered = self
             .index
             .insert(&mut self.slab, range, hash, handle, &items);
@@ -315,10 +318,15 @@ impl Cache {
         let (range, hash) = (key.range(), key.hash());
         self.pin_item(handle);
         let mut entered = Err(Full);
-        while entered.is_err() && self.find_any_room(self.share_of(key)) {
-            entered = self
-                .index
-                .insert(&mut self.slab, range, hash, handle, &items);
+        if !self.index.lacks_database(range) || self.open_database(key) {
+            loop {
+                entered = self
+                    .index
+                    .insert(&mut self.slab, range, hash, handle, &items);
+                if entered.is_ok() || !self.find_any_room(self.share_of(key)) {
+                    break;
+                }
+            }
         }
         self.unpin_item(handle);
         entered.map_err(|Full| {

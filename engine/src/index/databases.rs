@@ -93,6 +93,13 @@ impl Databases {
         })
     }
 
+    /// Whether the database of this range has yet to get its ranges.
+    #[inline]
+    pub(super) fn lacks(&self, number: u16) -> bool {
+        usize::from(number) >= self.first.len()
+            && self.ranges_of(Database::of_range(number).0).is_empty()
+    }
+
     /// All ranges of a database; none if it has had no entry.
     pub(super) fn ranges_of(&self, database: Database) -> &[RangeIndex] {
         match database {

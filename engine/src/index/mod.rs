@@ -308,6 +308,17 @@ impl Index {
         self.databases.remove(database);
     }
 
+    /// Whether the database of this range has no table of ranges yet.
+    #[inline]
+    pub(crate) fn lacks_database(&self, range: u16) -> bool {
+        self.databases.lacks(range)
+    }
+
+    /// Allocates that table.
+    pub(crate) fn add_database(&mut self, range: u16) {
+        self.databases.range_mut(range);
+    }
+
     /// Counts an item with a deadline that came to a range, or left it.
     #[inline]
     pub(crate) fn count_deadline(&mut self, range: u16, has_come: bool) {

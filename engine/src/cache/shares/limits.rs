@@ -198,11 +198,7 @@ impl Cache {
     fn may_exceed_maximum(&self, share: ShareId) -> bool {
         let (limits, policy) = (&self.shares[share], self.policies[share.index()]);
         let beyond = |bytes| self.used_bytes(share).saturating_sub(bytes);
-        let has_claim = self
-            .supply
-            .as_ref()
-            .is_some_and(|supply| supply.has_claim());
-        has_claim && beyond(self.shares.usage().reserve_start(share)) < limits.reserve_bytes
+        self.has_claim() && beyond(self.shares.usage().reserve_start(share)) < limits.reserve_bytes
             // The other caches are about to make up for it, if they can.
             || policy.may_lose(true) && beyond(limits.bytes_max) <= limits.reserve_bytes / 2
             || policy.may_lose(false) && self.slab.pages_of(share) * PAGE_BYTES < limits.bytes_max

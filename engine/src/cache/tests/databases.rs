@@ -271,3 +271,30 @@ fn a_database_takes_memory_from_its_first_item_until_it_is_flushed() {
     let ranges_bytes = usize::from(RANGES_COUNT) * 64;
     assert!(cache.side_bytes() < side_bytes + ranges_bytes);
 }
+
+#[test]
+fn a_full_cache_evicts_or_refuses_for_the_table_of_a_new_database() {
+    for (eviction, expected) in [
+        (Eviction::Lru, Ok(())),
+        (Eviction::Never, Err(StoreError::OutOfMemory)),
+    ] {
+        let mut config = Config::new(8 << 20, HASHER);
+        (config.databases_count, config.ranges_count) = (16, 2_048);
+        (config.range_of, config.eviction) = (range_of, eviction);
+        let (mut cache, now) = (Cache::new(config).expect("enough memory"), Time(0));
+        // Its page has room for the later keys.
+        assert_eq!(cache.set(&key_in(0, b"small"), b"x", NEVER, now), Ok(()));
+        for name in (0..3_000_u16).map(u16::to_le_bytes) {
+            _ = cache.set(&key_in(0, &name), &[7; 3_000], NEVER, now);
+        }
+        for database in 1..16 {
+            assert_eq!(
+                cache.set(&key_in(database, b"small"), b"x", NEVER, now),
+                expected
+            );
+            while cache.advance(now, ADVANCE_WORK_MAX) {}
+            assert!(!cache.is_above_limit());
+        }
+        cache.check_integrity();
+    }
+}
