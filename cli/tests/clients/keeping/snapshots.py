@@ -56,6 +56,16 @@ def a_restart_keeps_all(context):
 
 
 @check(timeout=30, **ONCE)
+def a_hash_whose_fields_expired_meanwhile_is_gone(context):
+    folder = tempfile.mkdtemp()
+    with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
+        send_all(link, (("HSETEX", number, "PX", 1_500, "FIELDS", 1, "f", "v") for number in range(20_000)))
+    time.sleep(1.5)
+    with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
+        equal(link.ok("DBSIZE"), 0, "hashes without fields")
+
+
+@check(timeout=30, **ONCE)
 def many_snapshots_leave_nothing_open(context):
     """A server with --snapshot-every writes thousands."""
     with context.serve(snapshot_dir=tempfile.mkdtemp()) as server, loaded(server.port) as link:

@@ -120,9 +120,12 @@ impl<'n> Dispatcher<'n> {
             self.settle_intents(self.own, &mut tokens);
         }
         let (shard, now) = (tokens.shard(self.own), self.now());
-        let may_write = !self.process.snapshots.is_loading()
-            && (self.nodes()).is_none_or(|nodes| nodes.shared().serving().executes(true));
-        let for_fields = shard.expire_fields(now, items_max, may_write);
+        let may_write = (self.nodes()).is_none_or(|nodes| nodes.shared().serving().executes(true));
+        // A hash that is still being loaded must not change. Its timer stays due for the end of the load.
+        let for_fields = match self.process.snapshots.is_loading() {
+            true => None,
+            false => shard.expire_fields(now, items_max, may_write),
+        };
         if shard.advance(now.time, items_max) {
             return Some(now.time);
         }

@@ -281,6 +281,12 @@ impl Reader {
             (items, dropped) = (items + loaded.items_count, dropped + loaded.dropped_count);
             ranges.insert_all(&loaded.ranges);
             tokens.shard(index).mark_incomplete(&incomplete);
+            // No client waits for this. In a cluster, only a range's primary may do it.
+            if process.cluster.is_none() && snapshots.early().is_none() {
+                tokens
+                    .shard(index)
+                    .expire_fields(dispatcher.now(), usize::MAX, true);
+            }
             if tokens.shard(index).cache().may_have_large_tree() {
                 process.note_large_collections();
             }
