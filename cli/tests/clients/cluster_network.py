@@ -98,6 +98,11 @@ class Network:
         self._apply(receiver, {None if number is None else self.address(number): chance
                                for number, chance in losses.items()})
 
+    def block_tcp(self, sender, receiver):
+        """Drops only TCP from `sender` to `receiver`, as a firewall may. Replaces the receiver's other faults."""
+        self.losses[receiver] = {}
+        self._apply(receiver, {f"{self.address(sender)} ip protocol tcp": 1})
+
     def _apply(self, receiver, losses):
         """Atomically replaces the rules in the receiver's namespace."""
         rules = ["table inet faults", "delete table inet faults", "table inet faults {",

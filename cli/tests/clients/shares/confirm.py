@@ -198,3 +198,24 @@ def a_write_outwaits_a_long_script_and_a_replica_passes_reads_on(context):
             link.send(encode("XADD", KEY, "1-1", "a", "b") + encode("EVAL", BUSY, 1, KEY, 4))
             equal([link.reply(), link.reply()], [b"1-1", None], "the replies")
             equal(len(reader.ok("XREAD", "BLOCK", 100, "STREAMS", KEY, 0)), 1, "streams")
+
+
+@check(timeout=100, **ONCE)
+def a_busy_primary_does_not_wait_for_a_replica_that_is_cut_off(context):
+    """Heartbeats still arrive, so nobody is removed. Scripts keep the primary busy until the write has its reply."""
+    for layout in LAYOUTS:
+        with Cluster(context, 2, network=Network(), share=CONFIRMED, layout=layout) as cluster:
+            cluster.wait_still(cluster.nodes[0], 1)
+            primary, replica = by_role(cluster, KEY)
+            with primary.connect(30) as link, primary.connect(30) as other:
+                link.ok("SET", KEY, 1)
+                cluster.network.block_tcp(primary.index, replica.index)
+                link.send(encode("SET", KEY, 2))
+
+                def is_answered(link=link, other=other):
+                    other.ok("EVAL_RO", SPIN * 10, 1, "cache:{t}")
+                    return select.select([link.socket], [], [], 0)[0]
+
+                wait_until(is_answered, context.patience(5), "the write has a reply")
+                require("outcome is unknown" in str(reply := link.reply()), f"the write got {reply}")
+            cluster.network.heal()

@@ -53,6 +53,8 @@ pub(crate) struct Shared {
     pub(crate) overloaded: BusyNodes,
     /// When replication last had much to do on some core.
     pub(crate) replicating_at: Counter,
+    /// Until this time some core counts as cut off from a replica.
+    pub(crate) replica_unreachable_until: Counter,
     /// The shards whose replicas must not be read for now.
     pub(crate) partial_shards_count: AtomicI32,
     /// The members that the first core has to tell what they may have missed.
@@ -109,6 +111,7 @@ impl Shared {
             busy: BusyNodes::default(),
             overloaded: BusyNodes::default(),
             replicating_at: Counter::default(),
+            replica_unreachable_until: Counter::default(),
             partial_shards_count: AtomicI32::new(0),
             news_due: Mutex::default(),
             announced_flush: AtomicU64::new(0),

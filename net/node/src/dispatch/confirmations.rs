@@ -262,8 +262,12 @@ impl Dispatcher<'_> {
         // A long script keeps its shard from sending and from acknowledging.
         let is_busy = self.tokens().scripted_count() > 0
             || self.nodes().is_some_and(RemoteNodes::is_any_slow);
+        // In a large cluster some node is always busy, which must not hide a broken network.
+        let is_cut_off = self
+            .nodes()
+            .is_some_and(RemoteNodes::has_unreachable_replica);
         let mut settled = Vec::from_iter(self.confirmations.replies.extract_if(.., |one| {
-            if is_busy {
+            if is_busy && !is_cut_off {
                 one.deadline = now
                     .plus_ms(CONFIRMATION_MS_MAX)
                     .min(one.since.0.plus_ms(BUSY_MS_MAX));

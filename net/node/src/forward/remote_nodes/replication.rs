@@ -15,6 +15,8 @@ use crate::link::replicate::replicate;
 const REPLICA_SILENT_MS: u64 = 500;
 /// How often the links are checked while a replica's answer takes at least this long.
 const STALL_CHECK_MS: u64 = 10;
+/// A link that was found cut counts as such for a few ticks.
+const CUT_OFF_MS: u64 = 500;
 
 impl RemoteNodes<'_> {
     /// Sends this core's writes to their copies on other nodes; true if there are more.
@@ -56,6 +58,21 @@ impl RemoteNodes<'_> {
                 ),
             },
         )
+    }
+
+    /// Tells all cores if this one is cut off from a replica. Called at each tick while some member is busy.
+    pub(super) fn watch_replica_links(&mut self) {
+        self.stall_check_at.get_or_insert(self.now);
+        if self.links.has_unreachable_replica(self.now) {
+            self.shared
+                .replica_unreachable_until
+                .set(self.now.0 + CUT_OFF_MS);
+        }
+    }
+
+    /// Whether some core has found that lately.
+    pub(crate) fn has_unreachable_replica(&self) -> bool {
+        self.now.0 < self.shared.replica_unreachable_until.get()
     }
 
     /// Begins a cut if one is due.

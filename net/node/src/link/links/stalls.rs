@@ -52,6 +52,17 @@ impl Links {
         }
     }
 
+    /// Whether replication to some node has stalled recently, or is wanted but has no open link.
+    pub(crate) fn has_unreachable_replica(&self, now: Time) -> bool {
+        let all = || (self.links.iter()).filter(|link| link.name.purpose == Purpose::Replicate);
+        let is_open = |remote| {
+            all().any(|link| link.name.remote == remote && matches!(link.state, State::Open(_)))
+        };
+        now < self.stalls_count_until
+            || all()
+                .any(|link| now.ms_since(link.used_at) < RECOVERY_MS && !is_open(link.name.remote))
+    }
+
     /// Whether replication to a node has stalled recently.
     #[inline]
     pub(crate) fn has_stalled(&self, node: NodeId, now: Time) -> bool {
