@@ -33,6 +33,8 @@ pub(crate) const REFERENCE: usize = CLIENTS - 1;
 
 /// With less free memory a node counts as full, since it may refuse the longest value.
 const FULL_BYTES: usize = 2 << 20;
+/// The operator helps a full node that has asked for memory this long, since its cluster may not settle before.
+const NOTICED_US: u64 = 30_000 * MS;
 const INSPECT_US: u64 = 100 * MS;
 /// How long the world waits for the cluster to settle, or for clients to end.
 const PATIENCE_US: u64 = 60_000 * MS;
@@ -148,7 +150,8 @@ impl World<'_> {
             self.spawn(Workload::LastReads, 0, 0);
         }
         self.await_clients()?;
-        self.add_lacking_memory()?;
+        self.add_lacking_memory(0);
+        self.await_clients()?;
         let read = RefCell::default();
         self.wait_for("replicas", |world| {
             replicas::compare(
@@ -187,19 +190,22 @@ impl World<'_> {
     }
 
     /// A small node may be full of keys that it must not evict. Once it gets the memory that it asks for, it must catch up.
-    fn add_lacking_memory(&mut self) -> Option<()> {
+    fn add_lacking_memory(&mut self, waited_us: u64) {
+        let now = self.scene.kernel.now();
         for machine in 0..REFERENCE {
             if let Some(process) = &mut self.processes[machine]
-                && process.lacks_room_since.is_some()
+                && process
+                    .lacks_room_since
+                    .is_some_and(|since| now - since >= waited_us)
                 && process.node.free_bytes() < FULL_BYTES
             {
                 tracing::info!(machine, stats = ?process.node.stats().shards.engine, "gets more memory");
                 process.memory_bytes_max *= 2;
+                process.lacks_room_since = None;
                 let order = Order::SetMemory(machine, process.memory_bytes_max);
                 self.order(order);
             }
         }
-        self.await_clients()
     }
 
     fn await_clients(&mut self) -> Option<()> {
@@ -248,6 +254,7 @@ impl World<'_> {
                 Due::Fault(index, begins) => self.change_fault(index, begins),
                 Due::Inspect => {
                     self.inspect();
+                    self.add_lacking_memory(NOTICED_US);
                     if is_done(self) {
                         break;
                     }
