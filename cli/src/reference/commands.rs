@@ -11,7 +11,7 @@ const HEAD: &str = "\
 
 A command without a note answers as in Redis, within the [general differences](differences.md), which also list the missing commands.
 `[ ]` is optional, `( | )` a choice, and `...` repeats. In a cost, N is the number of a key's elements unless it says otherwise.
-The rights are ACL categories; *like X* means that rules for X apply unless one names the command itself.
+The column *rights* lists ACL categories. There, *like X* means that an ACL rule for the command X also applies to this command, unless a rule names this command itself.
 
 The column *spread* is for a [plain client](differences.md#plain-clients) of a spread cluster:
 
