@@ -36,7 +36,7 @@ pub(crate) enum NodeError {
     Silent(String),
     /// The node refuses this side's certificate, or wants one.
     #[error(
-        "{address} refuses the client's certificate ({alert:?}); give one for clientAuth in --tls-cert-file and --tls-key-file"
+        "{address} refuses the client's certificate ({alert:?}); set --tls-cert-file and --tls-key-file to a certificate that the server trusts and whose extended key usage allows clientAuth"
     )]
     Certificate {
         address: String,

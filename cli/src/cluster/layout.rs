@@ -34,7 +34,9 @@ pub(super) fn run(mut node: Node, layout: Layout, waits: bool) -> Result<Ending,
     let started = Instant::now();
     while node.status()?.layout.as_deref() != Some(layout.name()) {
         if started.elapsed() > DECISION_MAX {
-            errln!("fulmar: the change was not decided in time; see `fulmar cluster status`");
+            errln!(
+                "fulmar: the nodes have not agreed on the new layout yet; see `fulmar cluster status`"
+            );
             return Ok(Ending::Unwell);
         }
         node.ask::<()>(&["LAYOUT", layout.name(), "FORCE"])?;

@@ -124,7 +124,7 @@ impl Config {
             return Err(format!("--key-size must be at most {KEY_BYTES_MAX} bytes"));
         }
         if args.cluster && args.protocol != Protocol::Resp {
-            return Err("--cluster speaks RESP".to_owned());
+            return Err("--cluster needs --protocol resp".to_owned());
         }
         if !args.cluster && (args.batch.is_some() || args.counter_parts > 1) {
             return Err("--batch and --counter-parts need --cluster".to_owned());
@@ -312,7 +312,7 @@ fn collections(args: &Args, key_bytes: usize) -> Result<Option<Collections>, Str
         return Err("--ttl, --batch and other protocols than RESP need --type string".to_owned());
     }
     if args.verify && (args.kind != Type::Hash || args.ranges) {
-        return Err("--verify checks strings, and hashes without --ranges".to_owned());
+        return Err("--verify needs --type string, or --type hash without --ranges".to_owned());
     }
     Ok(Some(Collections {
         kind: args.kind,

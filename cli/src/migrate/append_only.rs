@@ -73,7 +73,7 @@ fn files_of(manifest: &Path) -> io::Result<Vec<PathBuf>> {
     }
     (!files.is_empty())
         .then_some(files)
-        .ok_or_else(|| io::Error::other("it names no file"))
+        .ok_or_else(|| io::Error::other("the AOF manifest lists no file"))
 }
 
 impl<'p> Replay<'p> {

@@ -106,7 +106,7 @@ impl Export {
         let (address, follows) = (target.node.address().to_owned(), self.follow);
         if follows && scan::count(&mut target)? > 0 {
             return Err(Failure::Other(format!(
-                "{address} has keys, which may have been deleted here since; flush it first"
+                "{address} has keys, but --follow needs an empty target; flush it first"
             )));
         }
         let (progress, losses) = (Progress::new(self.rate), Losses::read(&mut target.node));

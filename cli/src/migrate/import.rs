@@ -83,7 +83,8 @@ impl Import {
         {
             if import.follow {
                 return Err(Failure::Other(
-                    "memcached has no stream of writes to --follow".to_owned(),
+                    "--follow does not work with memcached; remove it to copy the keys once"
+                        .to_owned(),
                 ));
             }
             let job = |url: String| {

@@ -73,7 +73,7 @@ pub(crate) enum Failure {
     #[error(transparent)]
     File(#[from] io::Error),
     #[error(
-        "some ranges have no primary that answers from here and has a quorum; see fulmar cluster status"
+        "some keys are unavailable: their primary can't be reached from here, or has no quorum; see fulmar cluster status"
     )]
     Unsettled,
     #[error("interrupted")]

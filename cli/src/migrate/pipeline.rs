@@ -161,7 +161,10 @@ impl Pipeline {
     pub(super) fn require_other_than(&mut self, source: &mut Self) -> Done {
         let own = self.identity()?;
         match own.is_some() && own == source.identity()? {
-            true => Err(Failure::Other("the target is the source".to_owned())),
+            true => Err(Failure::Other(
+                "the target is the source: both addresses lead to the same server or cluster"
+                    .to_owned(),
+            )),
             false => Ok(()),
         }
     }

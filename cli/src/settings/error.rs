@@ -38,7 +38,9 @@ pub(crate) enum SettingsError {
     CpuForbidden { cpu: usize, allowed: Vec<usize> },
     #[error("--unix-socket-perm needs --unix-socket or --memcached-unix-socket")]
     NoUnixSocket,
-    #[error("--no-tcp needs a Unix socket, and allows no port and no cluster")]
+    #[error(
+        "--no-tcp needs a Unix socket (--unix-socket or --memcached-unix-socket), and can't be combined with a TCP port or --cluster"
+    )]
     NoTcp,
     #[error("--open-sentinel needs a --sentinel-port other than --port and --tls-port")]
     OpenSentinel,

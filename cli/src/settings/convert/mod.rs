@@ -190,7 +190,7 @@ fn checked(key: String, value: &str) -> Verdict {
     match error_of(&value) {
         None => Verdict::Setting(key, value),
         Some(error) => Verdict::Check(format!(
-            "{key} does not take this: {}",
+            "invalid value for {key}: {}",
             error.replace(char::is_control, " ")
         )),
     }

@@ -180,7 +180,7 @@ fn wait<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
 fn layout(args: &[&[u8]]) -> Result<Layout, CommandError> {
     match (Layout::named(args[0]), &args[1..]) {
         (Some(Layout::Whole), []) => Err(CommandError::Other(
-            "keys that don't fit one node would be evicted; use `fulmar cluster layout whole`, which checks that, or add FORCE",
+            "the layout 'whole' puts all keys on one node, and evicts those that don't fit; use `fulmar cluster layout whole`, which first checks that they fit, or add FORCE",
         )),
         (Some(layout), []) => Ok(layout),
         (Some(layout), [word]) if word.eq_ignore_ascii_case(b"FORCE") => Ok(layout),

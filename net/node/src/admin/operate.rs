@@ -91,7 +91,7 @@ impl NodeHandle<'_, '_> {
         if let (Layout::Spread, Some(primary)) = (layout, topology.sole_primary()) {
             if primary != view.own() {
                 return Err(CommandError::Other(
-                    "send this to the primary, which knows the databases in use",
+                    "send this to the primary, which must check that only database 0 has keys; `fulmar cluster status` shows the primary",
                 ));
             }
             let databases = self.stats().shards.databases;

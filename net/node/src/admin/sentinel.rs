@@ -267,7 +267,7 @@ fn fail_over(replicas: &[&Instance], node: &NodeHandle<'_, '_>) -> Result<(), Co
             if id != view.own() && view.topology().format_level() < FormatLevel::BACKUPS =>
         {
             Err(CommandError::Other(
-                "below format level 4, send this to a replica",
+                "the cluster is below format level 4; run `fulmar cluster failover` at the replica that should become the primary",
             ))
         }
         Some((_, (id, _))) => node.submit(AdminRequest::FailOverTo(id)),

@@ -236,7 +236,7 @@ pub enum CommandError {
     )]
     FrequencyNotTracked,
     /// OBJECT IDLETIME.
-    #[error("ERR idle time not tracked")]
+    #[error("ERR idle time not tracked under this eviction policy")]
     IdleTimeNotTracked,
     /// SLOWLOG GET.
     #[error("ERR count should be greater than or equal to -1")]

@@ -45,7 +45,7 @@ impl Cursor {
                 place: 0,
             }),
             _ => Err(CommandError::Other(
-                "the cursor has gone to too many different nodes; scan at the key's primary",
+                "the cursor has gone to too many different nodes; scan again from cursor 0 at the key's primary",
             )),
         }
     }
