@@ -464,7 +464,8 @@ fn collections_agree_with_the_model() {
             .collect();
         run(&data)
     };
-    let pages_count: u64 = (0..seeds_count).map(run_seed).sum();
+    // In seed 44, a hash with deadlines is evicted while it becomes a tree.
+    let pages_count: u64 = (0..seeds_count).chain([44]).map(run_seed).sum();
     assert!(pages_count > 100, "{pages_count} pages were emptied");
 }
 

@@ -7,7 +7,7 @@ use crate::cache::Cache;
 use crate::cache::editor::{Content, Editor};
 use crate::cache::write::Resolved;
 use crate::collection::tree::give_roots;
-use crate::collection::{Collection, CollectionType, Packed, PackedBuffer};
+use crate::collection::{Collection, CollectionType, FieldDeadline, Packed, PackedBuffer};
 use crate::error::StoreError;
 use crate::item::{Extensions, Layout, Meta, Segments};
 use crate::key::Key;
@@ -72,6 +72,7 @@ impl Cache {
         let mut content = self.open_collection(old, kind)?;
         let deadline = old.and_then(|old| self.deadline(old));
         let (was_tree, generation) = (matches!(content, Content::Tree(_)), self.handle_generation);
+        let evicted_count = self.stats.evicted;
         self.long_reads.watch(old);
         let share = self.share_of(key);
         let mut editor = Editor::new(self, &mut content, kind, share);
@@ -92,6 +93,10 @@ impl Cache {
             }
             Content::Tree(anchor) if !has_changed => self.free_anchor(anchor),
             content => self.store_content(key, content, deadline)?,
+        }
+        // A packed hash may have been evicted for its own tree, and its timer with it.
+        if self.stats.evicted != evicted_count && kind == CollectionType::Hash && !was_tree {
+            self.restart_field_timer(key, FieldDeadline::at(0));
         }
         self.start_field_timer(key, earliest);
         Ok(result)
