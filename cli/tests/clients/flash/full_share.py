@@ -50,8 +50,10 @@ def a_transaction_that_edits_values_on_flash_evicts_nothing(context):
     with flash_flags(max_memory="32MiB") as flags, context.serve(**flags) as server, Connection(server.port, 60) as link:
         old = pairs("old", 35_000, 1_500)
         send_all(link, [("SET", *pair) for pair in old])
-        for edited in old[:4_500], old[4_500:9_000]:
-            send_all(link, [("MULTI",), *(("APPEND", key, "x") for key, _ in edited), ("EXEC",)])
+        plain, selecting = [("MULTI",)], [("SELECT", 1), ("MULTI",), ("SELECT", 0)]
+        for lap, start in enumerate([plain, plain, selecting, selecting]):
+            edited = old[4_500 * lap:][:4_500]
+            send_all(link, [*start, *(("APPEND", key, "x") for key, _ in edited), ("EXEC",)])
             require(info(link, "evicted_keys") == 0, f"{info(link, 'evicted_keys')} keys were evicted")
             require(all(link.ok("GET", key) == value + b"x" for key, value in edited[::50]), "an edit is missing")
 

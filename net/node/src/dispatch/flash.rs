@@ -96,21 +96,8 @@ impl<'n> Dispatcher<'n> {
         tokens: &mut Tokens<'n>,
     ) -> Attempt {
         tokens.for_each(Shard::trim_flash);
-        let (mut stubs, mut of_scripts, mut databases) =
-            (Vec::new(), Vec::new(), database.0..database.0 + 1);
-        for (spec, args) in commands {
-            if const { [CommandId::named("select"), CommandId::named("swapdb")] }.contains(&spec.id)
-            {
-                databases = 0..self.process.databases().count;
-            }
-            let keys = databases.clone().flat_map(|number| {
-                read_keys(
-                    spec,
-                    args,
-                    (Database(number), &self.placement),
-                    self.process,
-                )
-            });
+        let (mut stubs, mut of_scripts) = (Vec::new(), Vec::new());
+        for ((spec, _), keys) in self.read_keys_of(commands, database) {
             if spec.scope == Scope::Script {
                 &mut of_scripts
             } else {
@@ -145,16 +132,10 @@ impl<'n> Dispatcher<'n> {
             return Ok(0);
         }
         let (now, mut keys, mut bytes) = (self.now().time, Vec::new(), 0);
-        let edits = commands
-            .iter()
-            .filter(|command| stores(command) && command.0.scope != Scope::Script);
-        for (spec, args) in edits {
-            keys.extend(read_keys(
-                spec,
-                args,
-                (database, &self.placement),
-                self.process,
-            ));
+        for (command, read) in self.read_keys_of(commands, database) {
+            if stores(command) && command.0.scope != Scope::Script {
+                keys.extend(read);
+            }
         }
         keys.retain(|(shard, _)| tokens.holds(*shard));
         remove_repeats(&mut keys);
@@ -169,6 +150,30 @@ impl<'n> Dispatcher<'n> {
             self.fetch(&keys, tokens)?;
         }
         Ok(bytes)
+    }
+
+    /// Each command with the keys whose strings it needs. After SELECT or SWAPDB, these may be in any database.
+    fn read_keys_of<'c, 'k>(
+        &self,
+        commands: &'c [Command<'k>],
+        first: Database,
+    ) -> impl Iterator<Item = (&'c Command<'k>, impl Iterator<Item = (ShardIndex, Key<'k>)>)> {
+        let mut databases = first.0..first.0 + 1;
+        commands.iter().map(move |command @ (spec, args)| {
+            if const { [CommandId::named("select"), CommandId::named("swapdb")] }.contains(&spec.id)
+            {
+                databases = 0..self.process.databases().count;
+            }
+            let keys_in = move |number| {
+                read_keys(
+                    spec,
+                    args,
+                    (Database(number), &self.placement),
+                    self.process,
+                )
+            };
+            (command, databases.clone().flat_map(keys_in))
+        })
     }
 
     fn fetch(&mut self, stubs: &Stubs<'_>, tokens: &mut Tokens<'n>) -> Attempt {
