@@ -542,15 +542,18 @@ fn a_long_read_has_the_elements_of_its_beginning() {
 #[test]
 #[cfg_attr(miri, ignore)]
 fn a_deleted_tree_is_kept_for_its_reader_until_a_write_needs_the_memory() {
-    for (kept_bytes_max, written_count, expected) in [
-        (8 << 20, 1_000, Progress::Done),
-        (8 << 20, 30_000, Progress::GivenUp),
-        (1 << 20, 1_000, Progress::GivenUp),
+    let (much, little) = (8 << 20, 1 << 20);
+    for (eviction, kept_bytes_max, written_count, expected) in [
+        (Eviction::Lru, [much, much], 1_000, Progress::Done),
+        (Eviction::Lru, [much, much], 30_000, Progress::GivenUp),
+        (Eviction::Lru, [little, much], 1_000, Progress::GivenUp),
+        (Eviction::Lru, [much, little], 1_000, Progress::GivenUp),
+        (Eviction::Never, [much, much], 1_000, Progress::GivenUp),
     ] {
         let (mut config, now) = (Config::new(5 << 20, HASHER), Time(0));
-        config.eviction = Eviction::Never;
+        config.eviction = eviction;
         let mut cache = Cache::new(config).expect("enough memory");
-        cache.set_kept_trees_bytes_max(kept_bytes_max);
+        cache.set_kept_trees_bytes_max(kept_bytes_max[0]);
         with_key(0, |key| {
             let fill = |cache: &mut Cache, count, byte| {
                 let act = |editor: &mut Editor<'_>| {
@@ -564,6 +567,7 @@ fn a_deleted_tree_is_kept_for_its_reader_until_a_write_needs_the_memory() {
             fill(&mut cache, 30_000, b'o');
             let id = cache.long_read_begin(key, (0..30_000, Direction::Forward), now);
             cache.delete(key, now);
+            cache.set_kept_trees_bytes_max(kept_bytes_max[1]);
             fill(&mut cache, written_count, b'n');
             cache.check_integrity();
             let progress =

@@ -214,6 +214,10 @@ impl LongReads {
         self.all.iter().any(|one| one.item == item)
     }
 
+    fn kept_bytes(&self) -> usize {
+        self.kept.iter().map(|&(_, bytes)| bytes).sum()
+    }
+
     fn of_edited(&mut self) -> impl Iterator<Item = &mut LongRead> {
         let edited = self.edited;
         (self.all.iter_mut()).filter(move |one| Some(one.item) == edited)
@@ -273,6 +277,9 @@ impl Cache {
     /// Sets how much memory the trees of deleted keys may take while long reads still need them. At first it is none.
     pub fn set_kept_trees_bytes_max(&mut self, bytes: usize) {
         self.long_reads.kept_bytes_max = bytes;
+        while self.long_reads.kept_bytes() > bytes {
+            self.give_up_kept_tree(None);
+        }
     }
 
     /// Begins a long read of the elements with these ranks. The key must have them, in a collection that is not packed.
@@ -348,16 +355,17 @@ impl Cache {
 
     // --- kept trees ---
 
-    /// Turns an item that is about to be freed into the anchor of its tree. False if nobody reads the tree, or if it is too large.
+    /// Turns an item that is about to be freed into the anchor of its tree. False if nobody reads the tree, or if its memory can't be spared.
     #[cold]
     pub(super) fn keep_for_reads(&mut self, item: Handle) -> bool {
         if !self.long_reads.is_read(item) {
             return false;
         }
         let bytes = Self::tree_bytes(&self.view(&Content::Tree(item)), SAMPLES_MAX);
+        // Where writes can be refused, a deletion must make room at once.
+        let can_evict = self.policy_of(self.slab.bin_of(item).share).may_lose(false);
         let reads = &mut self.long_reads;
-        let kept_bytes: usize = reads.kept.iter().map(|&(_, bytes)| bytes).sum();
-        if kept_bytes + bytes > reads.kept_bytes_max {
+        if !can_evict || reads.kept_bytes() + bytes > reads.kept_bytes_max {
             reads.give_up(item);
             return false;
         }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use fulmar_cluster::ShardIndex;
-use fulmar_shard::{Leased, Now, StagedChain, Waiter, WatchToken};
+use fulmar_shard::{Leased, LongRead, Now, StagedChain, Waiter, WatchToken};
 
 use crate::client::registry::Registration;
 use crate::process::Process;
@@ -20,6 +20,7 @@ enum Cleanup {
     Unwatch(WatchToken),
     Release(Leased),
     PassTurns(ShardIndex),
+    EndRead(ShardIndex, Box<LongRead>),
 }
 
 impl Cleanup {
@@ -28,7 +29,7 @@ impl Cleanup {
             Self::FreeChain(staged) => staged.shard,
             Self::Unwatch(token) => token.shard(),
             Self::Release(leased) => leased.shard,
-            Self::PassTurns(shard) => *shard,
+            Self::PassTurns(shard) | Self::EndRead(shard, _) => *shard,
         }
     }
 }
@@ -70,6 +71,11 @@ impl<'n> Cleanups<'n> {
                 (0..self.process.config.shards).map(|shard| Cleanup::PassTurns(ShardIndex(shard))),
             );
         }
+    }
+
+    /// Ends a read that may be keeping a deleted value in this shard.
+    pub(crate) fn end_read(&mut self, shard: ShardIndex, read: LongRead) {
+        self.add([Cleanup::EndRead(shard, Box::new(read))]);
     }
 
     /// Gives back what a transaction has in shards.
@@ -123,6 +129,7 @@ impl<'n> Cleanups<'n> {
             match cleanup {
                 Cleanup::FreeChain(staged) => shard.free_staged(staged),
                 Cleanup::PassTurns(_) => shard.pass_turns(now),
+                Cleanup::EndRead(_, read) => read.end(shard),
                 Cleanup::Unwatch(token) => shard.unwatch(token),
                 Cleanup::Release(leased) => shard.release(leased.lease),
             }

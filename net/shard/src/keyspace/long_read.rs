@@ -29,6 +29,11 @@ impl LongRead {
         &self.key.1
     }
 
+    /// Ends it early. `shard` is that of its key.
+    pub fn end(self, shard: &mut Shard) {
+        shard.cache.long_read_end(self.long_read);
+    }
+
     /// Whether its parts may be kept until all are there.
     pub fn has_room(&self) -> bool {
         self.charge.is_some()

@@ -10,6 +10,7 @@ use fulmar_protocol::node::{Encoder, PART_BYTES_MAX};
 use fulmar_shard::{LongRead, Progress};
 
 use super::retry::Retry;
+use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Event};
 use crate::request::{Client, Context, Job, Request, Stage};
 use crate::wire::form::{ReplyForm, with_sink};
@@ -104,7 +105,7 @@ impl Job for LongReply {
                 return Ok(());
             }
             Progress::GivenUp => {
-                client.reads_at_once = true;
+                (self.read, client.reads_at_once) = (None, true);
                 client.begin(
                     Retry::new(self.spec, std::mem::take(&mut self.args), Event::Turn),
                     form,
@@ -119,6 +120,13 @@ impl Job for LongReply {
             self.send_part(form, context.output.writer());
         }
         Err(Event::Step.into())
+    }
+
+    fn end(&mut self, dispatcher: &mut Dispatcher<'_>) {
+        if let Some(read) = self.read.take() {
+            let shard = dispatcher.placement().shard_of(read.key());
+            dispatcher.cleanups.end_read(shard, read);
+        }
     }
 
     /// A read has reserved the memory of its parts.
