@@ -89,6 +89,11 @@ impl Cache {
         self.remove_flushed(ADVANCE_WORK_MAX);
     }
 
+    /// Whether flushed items or deleted trees have yet to be freed.
+    pub fn has_garbage(&self) -> bool {
+        self.has_dead_trees() || !self.flushed.is_empty()
+    }
+
     /// Makes room for a write that would be refused otherwise: a policy may keep flushed items, too. False if there
     /// are neither such items nor dead trees.
     pub(super) fn drop_flushed(&mut self) -> bool {

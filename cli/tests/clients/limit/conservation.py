@@ -265,3 +265,25 @@ def a_script_with_allow_oom_writes_when_full(context):
         require(any(has_error(link.call("EVAL", body, 1, number)) for number in range(500)), "it is never full")
         require(any(has_error(link.call("EVAL", f"#!lua\n{body} -- allow-oom", 1, f"other:{number}")) for number in range(9)), "a comment counts as the flag")
         link.ok("EVAL", f"#!lua flags=allow-oom\n{body}", 1, "key")
+
+
+@check(timeout=100, **ONCE)
+def a_rename_to_another_shard_evicts_little(context):
+    with context.serve(max_memory="128MiB", shards=8) as server, Connection(server.port, timeout=30) as link:
+        pipeline(link, [("RPUSH", "big", *["e" * 1_000] * 100)] * 320)
+        for part in range(160):
+            pipeline(link, [("TOUCH", "big"), *(("SET", f"{part}:{number}", "x" * 4_000) for number in range(200))])
+        # A shard that was just filled would take its memory from the others anyway.
+        time.sleep(0.3)
+        count = link.ok("DBSIZE")
+        link.ok("RENAME", "big", "other")
+        require(link.ok("DBSIZE") > count * 0.85, f"{link.ok('DBSIZE')} of {count} keys are left")
+
+
+@check(timeout=60, **{**ONCE, "shards": (4,)})
+def writes_right_behind_a_large_deletion_get_its_memory(context):
+    with context.serve(max_memory="64MiB", eviction="noeviction") as server, Connection(server.port, timeout=30) as link:
+        pipeline(link, [("SADD", 0, *(b"%0200d" % (first + n) for n in range(100))) for first in range(0, 80_000, 100)])
+        pad(link, "", range(6_000))
+        replies = pipeline(link, [("DEL", 0), *(("SET", f"new:{number}", "x" * 4_000) for number in range(2_000))])
+        require(not has_error(replies), f"{sum(map(has_error, replies))} writes were refused")

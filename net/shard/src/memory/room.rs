@@ -193,7 +193,7 @@ impl Budget {
                     }
                     if spares(cache)
                         || !cache.empty_page()
-                        || !take_free(cache) && cache.evictable_bytes() == 0
+                        || !take_free(cache) && cache.evictable_bytes() == 0 && !cache.has_garbage()
                     {
                         return false;
                     }

@@ -10,6 +10,8 @@ use crate::{Cause, Effect, Now, ShardSet, Writes};
 
 /// What a new tree may need beyond twice the memory of the old one.
 const SLACK_BYTES: usize = 1 << 20;
+/// So much is kept free for the next piece, or the target would evict its own items.
+const AHEAD_BYTES: isize = 4 * PIECE_BYTES.cast_signed();
 
 /// Gives `to` the collection of `from`, in one call. Both shards must be held.
 pub(crate) fn move_in_pieces(
@@ -58,7 +60,7 @@ pub(crate) fn move_in_pieces(
         };
         let (piece, names) = first_piece(&rest, moved_count);
         let lease = cache.hold(&from.1, now.time);
-        let _ = budget.make_room(available, usize::MAX, shards);
+        let _ = budget.make_room(available + AHEAD_BYTES, usize::MAX, shards);
         let editor = shards.at(target).cache.draft_editor(&mut draft);
         let is_added = (editor.zip(ElementChanges::new(&piece)))
             .is_some_and(|(mut editor, changes)| changes.apply(&mut editor));
@@ -74,6 +76,7 @@ pub(crate) fn move_in_pieces(
             break false;
         }
         moved_count += names.len();
+        while cache.free_bytes() < AHEAD_BYTES.unsigned_abs() && cache.gather_spare() {}
     };
     let shard = shards.at(target);
     let stored = match moved_count {
