@@ -15,6 +15,8 @@ const PERIODS: [(Pressure, u64, u64); 4] = [
 ];
 /// The values have changed if a period's ratio differs by this factor.
 const DRIFT_FACTOR: f64 = 1.2;
+/// So many lessons in a row try to win back a ratio that has fallen. The samples of the first ones are mostly old values.
+const TRIES_MAX: u8 = 8;
 /// Each lesson without a result makes the pause this many times longer, within these bounds.
 const PAUSE_FACTOR: u64 = 4;
 const PAUSE_MS: (u64, u64) = (2_000, 120_000);
@@ -45,8 +47,10 @@ pub(super) enum Reason {
 pub(super) struct Schedule {
     /// When the present period began, and the traffic in each shard until then.
     period: Option<(Time, Vec<Traffic>)>,
-    /// When the last lesson began, and the ratio of the period before it.
+    /// When the last lesson began, and the ratio that is expected since.
     lesson: (u64, f64),
+    /// The lessons since the ratio fell below that.
+    tries_count: u8,
     pause_ms: u64,
 }
 
@@ -73,8 +77,12 @@ impl Schedule {
             self.pause_ms = 0;
         }
         (now.0 >= learnt_at + self.pause_ms).then_some(())?;
-        self.lesson = (now.0, ratio);
-        let are_new = old_ratio > DRIFT_FACTOR * ratio
+        let has_fallen = old_ratio > DRIFT_FACTOR * ratio;
+        (self.lesson, self.tries_count) = match self.tries_count + 1 {
+            count @ ..TRIES_MAX if has_fallen => ((now.0, old_ratio), count),
+            _ => ((now.0, ratio), 0),
+        };
+        let are_new = has_fallen
             || self.pause_ms == 0
                 && (!at.has_dictionary
                     || ratio < DRIFT_FACTOR
@@ -114,5 +122,32 @@ impl Schedule {
         } else {
             (PAUSE_FACTOR * self.pause_ms).clamp(PAUSE_MS.0, PAUSE_MS.1)
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Occasion, Pressure, Reason, Schedule, Time, Traffic};
+
+    #[test]
+    fn a_fallen_ratio_gets_several_lessons_before_they_pause() {
+        let (mut schedule, mut traffic) = (Schedule::default(), Traffic::default());
+        let mut is_awaited = |ratio: u64| {
+            traffic.written += 6 << 20;
+            traffic.tried = [traffic.written, traffic.tried[1] + (6 << 20) / ratio];
+            let at = Occasion {
+                shard: 0,
+                traffic,
+                pressure: Pressure::Evicting,
+                bytes: 24 << 20,
+                scale_bytes: 24 << 20,
+                worth_bytes: 0,
+                has_dictionary: true,
+            };
+            let reason = schedule.due(at, [traffic].into_iter(), Time(0));
+            reason.inspect(|_| schedule.note_result(false)) == Some(Reason::NewValues)
+        };
+        let counts = [6, 3, 6].map(|ratio| (0..20).filter(|_| is_awaited(ratio)).count());
+        assert_eq!(counts, [1, 8, 0]);
     }
 }
