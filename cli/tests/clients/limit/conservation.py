@@ -278,12 +278,3 @@ def a_rename_to_another_shard_evicts_little(context):
         count = link.ok("DBSIZE")
         link.ok("RENAME", "big", "other")
         require(link.ok("DBSIZE") > count * 0.85, f"{link.ok('DBSIZE')} of {count} keys are left")
-
-
-@check(timeout=60, **{**ONCE, "shards": (4,)})
-def writes_right_behind_a_large_deletion_get_its_memory(context):
-    with context.serve(max_memory="64MiB", eviction="noeviction") as server, Connection(server.port, timeout=30) as link:
-        pipeline(link, [("SADD", 0, *(b"%0200d" % (first + n) for n in range(100))) for first in range(0, 80_000, 100)])
-        pad(link, "", range(6_000))
-        replies = pipeline(link, [("DEL", 0), *(("SET", f"new:{number}", "x" * 4_000) for number in range(2_000))])
-        require(not has_error(replies), f"{sum(map(has_error, replies))} writes were refused")

@@ -337,7 +337,7 @@ fn has_unused(cache: &Cache) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use fulmar_engine::{Config, Eviction, KeyHasher};
+    use fulmar_engine::{CollectionType, Config, Eviction, KeyHasher, Time};
 
     use super::*;
     use crate::{ShardIndex, Writes};
@@ -349,6 +349,28 @@ mod tests {
             let mut supply = ShardSupply { budget, place: 0 };
             assert_eq!(supply.take(32 << 20, Need::Ahead), expected);
         }
+    }
+
+    #[test]
+    fn a_deleted_tree_makes_room_although_its_first_chunks_empty_no_page() {
+        let mut config = Config::new(8 << 20, KeyHasher::new([1, 2, 3, 4]));
+        config.eviction = Eviction::Never;
+        let budget = Budget::new(8 << 20, 1, config.eviction);
+        let mut shard = Shard::new(ShardIndex(0), config, 7).expect("sane limits");
+        let key = shard.cache.key(b"set");
+        let is_full = (0..100_000).any(|number| {
+            let member = format!("{number:0200}");
+            let added = shard
+                .cache
+                .edit_collection(&key, CollectionType::Set, Time(0), |set| {
+                    set.put(member.as_bytes(), b"").is_ok()
+                });
+            added != Ok(true)
+        });
+        assert!(is_full);
+        shard.cache.delete(&key, Time(0));
+        let wanted = budget.available() + (4 << 20);
+        assert_eq!(budget.make_room(wanted, usize::MAX, &mut shard), Ok(()));
     }
 
     #[test]
