@@ -12,6 +12,8 @@ use crate::{Cause, Effect, Now, ShardSet, Writes};
 const SLACK_BYTES: usize = 1 << 20;
 /// So much is kept free for the next piece, or the target would evict its own items.
 const AHEAD_BYTES: isize = 4 * PIECE_BYTES.cast_signed();
+/// The most steps in which the source turns the chunks of one piece into free pages.
+const GATHERING_STEPS_MAX: usize = 16;
 
 /// Gives `to` the collection of `from`, in one call. Both shards must be held.
 pub(crate) fn move_in_pieces(
@@ -60,6 +62,11 @@ pub(crate) fn move_in_pieces(
         };
         let (piece, names) = first_piece(&rest, moved_count);
         let lease = cache.hold(&from.1, now.time);
+        for _ in 0..GATHERING_STEPS_MAX {
+            if cache.free_bytes() >= AHEAD_BYTES.unsigned_abs() || !cache.gather_spare() {
+                break;
+            }
+        }
         let _ = budget.make_room(available + AHEAD_BYTES, usize::MAX, shards);
         let editor = shards.at(target).cache.draft_editor(&mut draft);
         let is_added = (editor.zip(ElementChanges::new(&piece)))
@@ -76,7 +83,6 @@ pub(crate) fn move_in_pieces(
             break false;
         }
         moved_count += names.len();
-        while cache.free_bytes() < AHEAD_BYTES.unsigned_abs() && cache.gather_spare() {}
     };
     let shard = shards.at(target);
     let stored = match moved_count {
