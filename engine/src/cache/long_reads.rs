@@ -282,6 +282,11 @@ impl Cache {
         }
     }
 
+    /// How much they take now.
+    pub fn kept_trees_bytes(&self) -> usize {
+        self.long_reads.kept_bytes()
+    }
+
     /// Begins a long read of the elements with these ranks. The key must have them, in a collection that is not packed.
     pub fn long_read_begin(
         &mut self,

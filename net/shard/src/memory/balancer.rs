@@ -23,6 +23,8 @@ pub struct Balancer {
     shares: ShareBalance,
     /// What each shard has beside the shares.
     common_bytes: Vec<usize>,
+    /// See [`Cache::kept_trees_bytes`](fulmar_engine::Cache::kept_trees_bytes).
+    kept_trees_bytes: Vec<usize>,
     budget: Arc<Budget>,
     /// The allotments when each shard was last available.
     allotments: Vec<Allotment>,
@@ -40,6 +42,7 @@ impl Balancer {
             balance: Balance::new(value_bytes_max),
             shares: ShareBalance::new(budget.shards_count()),
             common_bytes: vec![0; budget.shards_count()],
+            kept_trees_bytes: vec![0; budget.shards_count()],
             allotments: vec![Allotment::default(); budget.shards_count()],
             budget,
             unavailable: Vec::new(),
@@ -109,7 +112,12 @@ impl Balancer {
                 cache.size_ghost_for(
                     limit_of(cache).clamp(even_bytes, self.budget.limit().max(even_bytes)),
                 );
-                cache.set_kept_trees_bytes_max(self.budget.kept_trees_bytes_max());
+                let kept = &mut self.kept_trees_bytes;
+                let by_others = kept.iter().sum::<usize>() - kept[place];
+                cache.set_kept_trees_bytes_max(
+                    self.budget.kept_trees_bytes_max().saturating_sub(by_others),
+                );
+                kept[place] = cache.kept_trees_bytes();
                 cache.observe_used_in_all(in_all);
                 cache.begin_burst_period();
                 self.budget.observe(place, cache);

@@ -226,7 +226,7 @@ impl Budget {
         room.max(SHORT_REPLY_BYTES) / PART_COPIES
     }
 
-    /// How much a shard keeps of deleted collections whose replies are still being sent.
+    /// How much a node keeps of deleted collections whose replies are still being sent.
     pub(super) fn kept_trees_bytes_max(&self) -> usize {
         self.limit() / 3
     }
