@@ -193,8 +193,9 @@ def nothing_escapes(context):
                 continue  # redis-server denies some of these to every user
             command = [*words, *["k"] * max(abs(entry[1]) - len(words), entry[3] - len(words) + 1, 0)]
             has_keys = entry[3] and not {b"movablekeys", b"pubsub"} & set(entry[2])
-            # Denying CONFIG also denies CONFIG GET.
-            refusals = [(f"-{lacked}", no_command(name)) for lacked in {name, name.split("|")[0]}]
+            # Denying CONFIG also denies CONFIG GET. The steps of a backup belong to SYNC.
+            parent = "sync" if name in ("cluster|dumpstep", "cluster|dumppart") else name.split("|")[0]
+            refusals = [(f"-{lacked}", no_command(name)) for lacked in {name, parent}]
             for rule, refusal in refusals + [("resetkeys", NO_KEY)] * bool(has_keys):
                 judge.ok("ACL", "SETUSER", "ann", "reset", "on", "nopass", "allkeys", "allcommands", rule)
                 with Connection(server.port) as link:

@@ -30,6 +30,8 @@ pub(super) struct Known {
     /// Indexes of its subcommands, which follow it.
     pub(super) subcommands: Range<usize>,
     pub(super) is_subcommand: bool,
+    /// False if it does the work of a command outside its container: `+cluster` must not allow the steps of SYNC.
+    pub(super) follows_container: bool,
     /// Indexes of Fulmar's own commands to which its rules apply, too.
     pub(super) companions: Vec<usize>,
     /// It exists in Redis.
@@ -78,6 +80,7 @@ impl Catalogue {
                     categories,
                     subcommands: place + 1..place + 1 + count,
                     is_subcommand: name.contains('|'),
+                    follows_container: true,
                     companions: Vec::new(),
                     is_of_redis: of_redis.contains_key(name),
                 }
@@ -90,6 +93,7 @@ impl Catalogue {
             .filter_map(|spec| Some((spec.name, spec.ruled_like?)))
         {
             commands[places[with]].companions.push(places[own]);
+            commands[places[own]].follows_container = commands[places[with]].is_subcommand;
         }
         Self {
             of_ids: COMMANDS.iter().map(|spec| places[spec.name]).collect(),

@@ -154,9 +154,37 @@ impl Commands {
         for place in known
             .subcommands
             .clone()
+            .filter(|&place| CATALOGUE.commands[place].follows_container)
             .chain(known.companions.iter().copied())
         {
             self.change(place, allowed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Commands;
+    use crate::table::CommandId;
+
+    #[test]
+    fn the_steps_of_a_backup_follow_sync_and_not_cluster() {
+        for (rules, is_allowed) in [
+            ("-@all +cluster", false),
+            ("-@all +sync", true),
+            ("+@all -cluster", true),
+            ("+@all -sync", false),
+        ] {
+            let mut commands = Commands::NONE;
+            rules
+                .split(' ')
+                .for_each(|rule| commands.set(rule.as_bytes()).expect("a rule"));
+            assert_eq!(
+                commands.allow(CommandId::CLUSTER_DUMPSTEP.spec(), &[]),
+                is_allowed,
+                "{rules}"
+            );
+            assert_eq!(commands.describe(), rules.as_bytes());
         }
     }
 }
