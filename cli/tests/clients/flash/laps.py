@@ -1,6 +1,7 @@
 """A file that is written many times over keeps what fits, and then what is used."""
 
 import random
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from checks import check
@@ -50,9 +51,11 @@ def shares_hold_on_flash(context):
 def an_export_of_a_full_file_changes_nothing(context):
     with flash_flags(flash_size="128MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
         flood(link, "page", range(9_000))
+        # The full file evicts for a moment longer, until it has its spare regions again.
+        time.sleep(1)
         count = link.ok("DBSIZE")
         tool(context, server.port, "export", f"{flags['flash_dir']}/dump.rdb")
-        require(link.ok("DBSIZE") > 0.99 * count and info(link, "flash_promotions") == 0, f"{link.ok('DBSIZE')} of {count} keys are left")
+        require(link.ok("DBSIZE") == count and info(link, "flash_promotions") == 0, f"{link.ok('DBSIZE')} of {count} keys are left")
 
 
 @check(timeout=120, **ONCE)
