@@ -1,5 +1,9 @@
 //! Settings of the C library's allocator.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{io, thread};
+
 /// Gives each large buffer a mapping of its own, which grows without a copy. By itself glibc stops doing that
 /// up to 32 MiB once such a buffer was freed. Copying the output of one slow client then stops its core for 10
 /// ms and more.
@@ -18,4 +22,25 @@ pub(crate) fn avoid_allocator_pauses() {
         // SAFETY: it takes no pointers, and changes only where later allocations are placed.
         unsafe { libc::mallopt(parameter, bytes) };
     }
+}
+
+/// Starts the process's one thread that returns the heap's free pages to the system. By itself glibc returns only the end
+/// of a heap, so the buffers of past full syncs and snapshots would stay resident.
+pub(crate) fn trim_every(period: Duration) -> io::Result<()> {
+    static IS_STARTED: AtomicBool = AtomicBool::new(false);
+    if cfg!(not(target_env = "gnu")) || IS_STARTED.swap(true, Ordering::Relaxed) {
+        return Ok(());
+    }
+    let trim = move || loop {
+        thread::sleep(period);
+        #[cfg(target_env = "gnu")]
+        // SAFETY: it takes no pointers, and touches only free memory.
+        unsafe {
+            libc::malloc_trim(0);
+        }
+    };
+    thread::Builder::new()
+        .name("trim".into())
+        .spawn(trim)
+        .map(drop)
 }

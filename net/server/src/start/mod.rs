@@ -13,6 +13,7 @@ use std::panic::resume_unwind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 use fulmar_cluster::replication::Unsaved;
 use fulmar_cluster::{NodeId, ShardIndex};
@@ -141,6 +142,10 @@ impl Server {
         let boot = Boot::new(config.clone(), ports, own, Arc::clone(&system) as _)?;
         let mut shards = new_shards(&config, &boot)?;
         populate::start(&mut shards, &config.cpus).map_err(StartError::Thread)?;
+        if let Some(ms) = config.return_after_ms {
+            machine::allocator::trim_every(Duration::from_millis(ms))
+                .map_err(StartError::Thread)?;
+        }
         let first = listeners.places[0].ip;
         let address = |port| SocketAddr::new(first, port);
         let summary = Summary {
