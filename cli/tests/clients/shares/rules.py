@@ -89,11 +89,12 @@ def older_nodes_could_not_keep_them(context):
 
 @check(timeout=60, **ONCE)
 def the_figures_tell_who_would_gain(context):
-    with context.serve(**MEMORY, shares=f"{SHOP}; small PREFIX small: MAX 2mb") as server, Connection(server.port) as link:
+    """The small share lacks much more than the 1 MiB that it may borrow in a burst."""
+    with context.serve(**MEMORY, shares=f"{SHOP}; small PREFIX small: MAX 8mb") as server, Connection(server.port) as link:
         def is_shown():
-            for prefix in ("shop:", "small:"):
-                write(link, prefix, 1_500)
-                frames(link, (("GET", f"{prefix}{number}") for number in range(1_500)))
+            for prefix, count in ("shop:", 1_500), ("small:", 6_000):
+                write(link, prefix, count)
+                frames(link, (("GET", f"{prefix}{number}") for number in range(count)))
             _, shop, small = json.loads(link.ok("OVERVIEW"))["shares"]
             return shop["hit_ratio"] == 1 and shop["evictions"] == 0 < small["evictions"] and 0.5 < (small["hit_ratio"] or 0) < 0.8 < small["doubled_hit_ratio"]
 
