@@ -205,7 +205,9 @@ pub(crate) fn check_disconnection(
 ) -> Verdict {
     require(
         timeline.stopped_at[machine] >= Some(opened_at)
-            || is_at_replica && timeline.was_spread_since(opened_at)
+            || is_at_replica
+                && (timeline.was_spread_since(opened_at)
+                    || timeline.spread_at[machine] >= Some(opened_at))
             || (is_broadcast || timeline.redirects_broadcasts[machine])
                 && timeline.was_standby(machine, opened_at),
         || format!("node {machine} runs, but has closed a connection"),

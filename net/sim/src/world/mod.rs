@@ -335,6 +335,10 @@ impl World<'_> {
             self.scene.judge("members", |checkers, _| {
                 checkers.timeline.note_view(machine, &view, now)
             });
+            let was_whole = (process.view.as_ref()).is_some_and(|seen| seen.topology().is_whole());
+            if was_whole && !view.topology().is_whole() {
+                self.scene.checkers().timeline.spread_at[machine] = Some(now);
+            }
             process.view = Some(view);
         }
         if process.has_ended() {

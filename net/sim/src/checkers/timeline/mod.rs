@@ -38,6 +38,8 @@ pub(crate) struct Timeline {
     pub(crate) redirects_broadcasts: [bool; MACHINES_MAX],
     /// When each machine's node was last killed, or was stopping.
     pub(crate) stopped_at: [Option<u64>; MACHINES_MAX],
+    /// When each node last went from one primary to several, which ends the connections to its replica port.
+    pub(crate) spread_at: [Option<u64>; MACHINES_MAX],
     /// When it was last asked to leave.
     pub(crate) drained_at: [Option<u64>; MACHINES_MAX],
     /// Its process did not run; a core of it was busy or did not run; its memory was nearly full.
@@ -76,6 +78,7 @@ impl Timeline {
             names: [None; MACHINES_MAX],
             redirects_broadcasts: [false; MACHINES_MAX],
             stopped_at: [None; MACHINES_MAX],
+            spread_at: [None; MACHINES_MAX],
             drained_at: [None; MACHINES_MAX],
             stalled: Spans::default(),
             busy: Spans::default(),
