@@ -51,9 +51,14 @@ def shares_hold_on_flash(context):
 def an_export_of_a_full_file_changes_nothing(context):
     with flash_flags(flash_size="128MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
         flood(link, "page", range(9_000))
+
+        def steady_count():
+            before = link.ok("DBSIZE")
+            time.sleep(2)
+            return link.ok("DBSIZE") == before and before
+
         # The full file evicts for a moment longer, until it has its spare regions again.
-        time.sleep(1)
-        count = link.ok("DBSIZE")
+        count = wait_until(steady_count, 30, "the flood's evictions end")
         tool(context, server.port, "export", f"{flags['flash_dir']}/dump.rdb")
         require(link.ok("DBSIZE") == count and info(link, "flash_promotions") == 0, f"{link.ok('DBSIZE')} of {count} keys are left")
 
