@@ -13,7 +13,7 @@ A command without a note answers as in Redis, within the [general differences](d
 `[ ]` is optional, `( | )` a choice, and `...` repeats. In a cost, N is the number of a key's elements unless it says otherwise.
 The column *rights* lists ACL categories. There, *like X* means that an ACL rule for the command X also applies to this command, unless a rule names this command itself.
 
-The column *spread* is for a [plain client](differences.md#plain-clients) of a spread cluster:
+The column *spread* says where a command runs when a [plain client](differences.md#plain-clients) sends it to a cluster with the layout `spread`:
 
 | word | the command is executed |
 |---|---|
