@@ -70,14 +70,14 @@ BROKEN_FILES = (
 SINGLE_COMMANDS = re.compile(rb"(?: [+-][^\s@()][^\s()]*)+")
 
 
-def without_share(found):
-    text = re.sub(rb" [+-]share[|\w]*", b"", found[1])
+def without_own_commands(found):
+    text = re.sub(rb" [+-](?:share|sentinel)[|\w]*", b"", found[1])
     return b"$%d\r\n%b" % (len(text), text)
 
 
 def in_order(frame):
-    """A reply with its per-command rules in alphabetical order, and without those for SHARE, which Redis lacks."""
-    frame = re.sub(rb"\$\d+\r\n([^\r]* [+-]share[^\r]*)", without_share, frame)
+    """A reply with its per-command rules in alphabetical order, and without those for SHARE and SENTINEL, which redis-server lacks."""
+    frame = re.sub(rb"\$\d+\r\n([^\r]* [+-](?:share|sentinel)[^\r]*)", without_own_commands, frame)
     return SINGLE_COMMANDS.sub(lambda found: b" ".join(sorted(found[0].split(b" "))), frame)
 
 
