@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use fulmar_node::host::BufferId;
 use io_uring::types::BufRingEntry;
-use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
+use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
 
 /// The number of buffers of one core; the kernel requires a power of two.
 pub(super) const BUFFERS_COUNT: u16 = 64;
@@ -26,12 +26,14 @@ const BUFFER_BYTES: usize = 64 * 1_024;
 /// The id of the only group of buffers.
 pub(super) const BUFFER_GROUP: u16 = 0;
 
-const PAGE_BYTES: usize = 4_096;
+/// The largest pages of any supported machine. Each buffer must have its own, so that they can be returned.
+const PAGE_BYTES: usize = 64 * 1_024;
 const ENTRIES_BYTES: usize =
     (BUFFERS_COUNT as usize * size_of::<BufRingEntry>()).next_multiple_of(PAGE_BYTES);
 const TOTAL_BYTES: usize = ENTRIES_BYTES + BUFFERS_COUNT as usize * BUFFER_BYTES;
 
 const _: () = assert!(BUFFERS_COUNT.is_power_of_two());
+const _: () = assert!(BUFFER_BYTES.is_multiple_of(PAGE_BYTES));
 const _: () = assert!(BUFFER_BYTES <= u32::MAX as usize);
 
 /// Owns the memory of the ring and its buffers.
@@ -81,8 +83,7 @@ impl BufferRing {
         if self.receives_count >= RECEIVES_PER_BUFFER {
             self.receives_count = 0;
             if self.used_count() > USED_COUNT_MIN {
-                self.put_by.push(id);
-                return;
+                return self.set_aside(id);
             }
         }
         self.add(id);
@@ -92,6 +93,15 @@ impl BufferRing {
     /// The kernel has run out of buffers, so twice as many are used from now on.
     pub(super) fn note_starved(&mut self) {
         self.use_more(self.used_count());
+    }
+
+    /// Takes a buffer out of use, and returns its pages. Otherwise all buffers would become resident, one burst after another.
+    #[cold]
+    fn set_aside(&mut self, id: BufferId) {
+        let start = self.buffer(id).cast();
+        // SAFETY: the buffer is in the allocation, and the kernel does not have it. Its bytes read as zeros afterwards.
+        let _ = unsafe { madvise(start, BUFFER_BYTES, Advice::LinuxDontNeed) };
+        self.put_by.push(id);
     }
 
     fn used_count(&self) -> usize {
@@ -149,7 +159,7 @@ impl Drop for BufferRing {
 mod tests {
     use fulmar_node::host::BufferId;
 
-    use super::{BUFFERS_COUNT, BufferRing, RECEIVES_PER_BUFFER, USED_COUNT_MIN};
+    use super::{BUFFER_BYTES, BUFFERS_COUNT, BufferRing, RECEIVES_PER_BUFFER, USED_COUNT_MIN};
 
     #[test]
     fn as_many_are_in_use_as_are_needed() {
@@ -171,5 +181,18 @@ mod tests {
         }
         assert!(ring.used_count() < usize::from(BUFFERS_COUNT) / 2);
         assert!(ring.used_count() >= USED_COUNT_MIN);
+    }
+
+    #[test]
+    fn a_buffer_that_is_taken_out_of_use_gives_its_pages_back() {
+        let (mut ring, id) = (
+            BufferRing::new().expect("memory"),
+            BufferId(BUFFERS_COUNT - 1),
+        );
+        ring.note_starved();
+        // SAFETY: the buffer is in the allocation, and no kernel has this ring.
+        unsafe { ring.buffer(id).write_bytes(7, BUFFER_BYTES) };
+        (0..RECEIVES_PER_BUFFER).for_each(|_| ring.recycle(id));
+        assert_eq!(ring.bytes(id, BUFFER_BYTES), [0; BUFFER_BYTES]);
     }
 }
