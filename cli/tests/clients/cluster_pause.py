@@ -94,6 +94,7 @@ def pause_once(context, cluster, generator, seconds, fails_over):
     whole = cluster.wait_ready(60, owners=None if not context.is_redis else
                                len(cluster.owners(ask)))
     if moved:
+        require(context.is_redis or victim.log_lines("this node has stalled for"), "its log does not name the stall")
         found = read_all(cluster, keys)
         wrong = [key for key in keys if found[key] != b"new"]
         require(not wrong, f"{wrong[:3]} have gone back to {[found[key] for key in wrong[:3]]}")

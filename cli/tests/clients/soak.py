@@ -146,6 +146,8 @@ def all_stays_right_and_level(context):
                 samples.append(measure(cluster, application, 20 if context.long else 3))
         finally:
             application.is_ending.set()
+            # A stall explains a failover that no operation has caused.
+            context.note("".join(f"\n{node}: {line}" for node in cluster.nodes for line in node.log_lines("has stalled")) or "no node has stalled")
         load.result()
         third = len(samples) // 3
         context.note(f"{application.requests} requests, {len(samples)} operations, {len(application.kills)} of them kills")

@@ -62,11 +62,14 @@ impl ServingLease {
         self.renewed_at.store(now.0, SeqCst);
     }
 
+    pub(crate) fn unrenewed_ms(&self, now: Time) -> u64 {
+        now.ms_since(Time(self.renewed_at.load(SeqCst)))
+    }
+
     /// Stops all commands if the control thread has not run for so long that other nodes may have taken over.
     #[inline]
     pub(crate) fn detect_stall(&self, now: Time) {
-        if now.ms_since(Time(self.renewed_at.load(SeqCst))) > PAUSE_MS && self.get().executes(false)
-        {
+        if self.unrenewed_ms(now) > PAUSE_MS && self.get().executes(false) {
             self.state.fetch_or(STALLED, SeqCst);
         }
     }

@@ -289,6 +289,10 @@ impl<'n> Control<'n> {
         self.coordinator
             .set_frozen(self.shared.admin.is_frozen(now));
         if self.shared.lease.take_stall() {
+            tracing::warn!(
+                "this node has stalled for {} ms, so the others may have considered it dead; look for CPU throttling or swapping",
+                self.shared.lease.unrenewed_ms(now)
+            );
             self.woken_at = Some(now);
             self.coordinator.confirm(now);
         }
