@@ -73,6 +73,16 @@ def a_lower_limit_and_long_values_wait_for_the_disk(context):
         require(link.ok("DBSIZE") == COUNT + 80, f"{link.ok('DBSIZE')} keys are left")
 
 
+@check(timeout=60, shards=(4,), dispatch=("borrow",), only="fulmar")
+def each_part_of_a_value_waits_for_the_disk(context):
+    """The value is several times as long as the write buffers of its shard."""
+    with flash_flags(max_memory="32MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
+        for number in range(4):
+            flood(link, f"page:{number}", range(1_600))
+            send_all(link, [("SET", number, value(number, 6 << 20)), ("DEL", number)])
+        require(link.ok("DBSIZE") == 6_400, f"{link.ok('DBSIZE')} keys are left")
+
+
 @check(timeout=120, shards=(1,), only="fulmar")
 def a_replica_keeps_what_is_used_at_its_primary(context):
     with Cluster(context, 2, start=False, max_memory="24MiB", flash_size="48MiB", layout="whole") as cluster:

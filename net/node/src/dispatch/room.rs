@@ -259,6 +259,28 @@ impl<'n> Dispatcher<'n> {
         self.room_waits
             .admit(key.hash(), lag, self.clock.now().time)
     }
+
+    /// The same for a later part of it, which begins at `offset` in this connection's command. Each part has its own wait.
+    #[inline]
+    pub(crate) fn await_room_for_part(
+        &mut self,
+        (connection, offset): (ConnectionId, usize),
+        shard: ShardIndex,
+        tokens: &mut Tokens<'_>,
+    ) -> Attempt {
+        if self.process.flash.is_none() {
+            return Ok(());
+        }
+        let mut lag = tokens
+            .shard(shard)
+            .prepare_write(None, CLAIMED_BYTES, self.now());
+        // A value that fills its shard takes the pages of the others.
+        if offset > CLAIMED_BYTES && self.process.budget.awaits_flash(tokens) {
+            lag = lag.max(Lag::Much);
+        }
+        let name = (connection.index() as u64).rotate_right(24) ^ offset as u64;
+        self.room_waits.admit(name, lag, self.clock.now().time)
+    }
 }
 
 #[cfg(test)]

@@ -71,10 +71,12 @@ impl IncomingBody {
             return Ok(());
         };
         context.take_patiently(&shard.into())?;
-        if let Some(key) = &self.new_key {
-            context
-                .dispatcher
-                .await_room_for_value((database, key), self.len, context.tokens)?;
+        let (dispatcher, part) = (&mut *context.dispatcher, (context.id, self.bytes_count));
+        match &self.new_key {
+            Some(key) => {
+                dispatcher.await_room_for_value((database, key), self.len, context.tokens)?
+            }
+            None => dispatcher.await_room_for_part(part, shard, context.tokens)?,
         }
         let budget = &context.dispatcher.process().budget;
         if let (Some(key), Some(place)) = (self.new_key.take(), self.chains.last_mut()) {
