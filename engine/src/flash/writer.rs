@@ -149,6 +149,15 @@ impl Writer {
             || self.is_awaited() && self.used_bytes + bytes > self.bytes_max
     }
 
+    /// How much it takes at once even while writes wait for it. Nothing is held back for a disk that nobody waits for.
+    pub(crate) fn headroom_bytes(&self) -> usize {
+        match self.is_awaited() {
+            true => (self.bytes_max + OVERDRAFT_BYTES / 2)
+                .saturating_sub(self.used_bytes.max(self.bytes_max / 4 * 3)),
+            false => usize::MAX,
+        }
+    }
+
     fn is_awaited(&self) -> bool {
         self.log.has_credit() && self.stuck_ticks < STUCK_TICKS
     }

@@ -96,6 +96,13 @@ impl Cache {
         self.flash_lag(None, 0) == Lag::Much
     }
 
+    /// How far its limit can fall at once without losing strings that flash would take. One write may have to free all of that.
+    pub fn lowerable_bytes(&self) -> usize {
+        self.flash.as_ref().map_or(usize::MAX, |tier| {
+            (self.free_bytes()).saturating_add(tier.writer.headroom_bytes())
+        })
+    }
+
     /// The items so far that were evicted or demoted. It grows while memory is short.
     #[inline]
     pub fn victims_count(&self) -> u64 {

@@ -148,11 +148,14 @@ impl Balancer {
             let Transfer { from, to, bytes } = transfer;
             // It may have given up memory since its report.
             let lower = |cache: &mut Cache| {
-                let limit = limit_of(cache);
-                (limit >= allotments[from].limit_bytes)
-                    .then(|| cache.set_memory_bytes_max(limit - bytes))
+                let (limit, bytes) = (limit_of(cache), bytes.min(cache.lowerable_bytes()));
+                (limit >= allotments[from].limit_bytes && bytes > 0).then(|| {
+                    cache.set_memory_bytes_max(limit - bytes);
+                    bytes
+                })
             };
-            if self.budget.with(from, &mut (), lower).flatten().is_some() {
+            if let Some(bytes) = self.budget.with(from, &mut (), lower).flatten() {
+                let transfer = Transfer { from, to, bytes };
                 if !self.hand_over(transfer) {
                     self.pending.push(transfer);
                 }
