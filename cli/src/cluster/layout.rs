@@ -19,12 +19,8 @@ const ITEMS_PERCENT: u64 = 90;
 
 pub(super) fn run(mut node: Node, layout: Layout, waits: bool) -> Result<Ending, NodeError> {
     let status = node.status()?;
-    if let Some(primary) = status
-        .sole_primary
-        .as_ref()
-        .and_then(|id| status.member(id))
-    {
-        node = node.another(&primary.address())?;
+    if let Some(primary) = status.sole_primary_address() {
+        node = node.another(&primary)?;
     } else if layout == Layout::Whole
         && let Some(reason) = why_too_large(&node, &status)?
     {

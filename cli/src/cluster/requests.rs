@@ -51,6 +51,11 @@ impl Node {
         self.query(&[&["CLUSTER"], words].concat(), REPLY_MAX)
     }
 
+    /// The address of the primary of all keys, if its cluster has one.
+    pub(crate) fn sole_primary(&mut self) -> Result<Option<String>, NodeError> {
+        Ok(self.status()?.sole_primary_address())
+    }
+
     /// The addresses of its cluster's members.
     pub(crate) fn members(&mut self) -> Result<Vec<String>, NodeError> {
         Ok(self

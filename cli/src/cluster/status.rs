@@ -121,6 +121,10 @@ impl Status {
     pub(super) fn member(&self, node: &str) -> Option<&Member> {
         self.members.iter().find(|member| member.node == node)
     }
+
+    pub(super) fn sole_primary_address(&self) -> Option<String> {
+        Some(self.member(self.sole_primary.as_ref()?)?.address())
+    }
 }
 
 impl Member {

@@ -42,8 +42,11 @@ impl Owners {
         dumped.filter(|(replies, _)| replies.iter().all(|one| error_in(one).is_none()))
     }
 
-    /// The port of `first` may have no map, but those that it names for the members do.
+    /// In the layout `whole`, a RESP port has no map.
     fn read_map(&mut self, first: &mut Node) -> Option<Vec<(i64, i64, String)>> {
+        if let Some(primary) = first.sole_primary().ok()? {
+            return Some(vec![(0, i64::MAX, primary)]);
+        }
         first.members().ok()?.iter().find_map(|address| {
             let ranges: Vec<Vec<Value>> = self
                 .connect(first, address)?

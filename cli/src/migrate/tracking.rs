@@ -47,8 +47,6 @@ struct Feed {
     node: Node,
     /// Its reply to INFO at the start.
     first_info: String,
-    /// It changes if ranges leave and return between two polls.
-    epoch: Option<String>,
     /// SWAPDB sends no message, so it is noticed by its line in INFO.
     swaps: Option<String>,
 }
@@ -125,8 +123,7 @@ impl Tracking {
         for feed in &mut self.feeds {
             // Redis sends them at the end of a turn, so some can follow the first reply.
             let info = feed.ask(&["INFO"], changed)?;
-            let has_new_epoch = feed.epoch.is_some()
-                && epoch_in(&feed.ask(&["CLUSTER", "INFO"], changed)?) != feed.epoch;
+            let has_new_epoch = epoch_in(&info) != epoch_in(&feed.first_info);
             if has_new_epoch || !feed.has_same(&ROLE_FIELDS, &info) {
                 return Err(match self.cluster {
                     Some(_) => Failure::Unsettled,
@@ -156,23 +153,19 @@ impl Tracking {
     }
 }
 
-fn epoch_in(cluster_info: &str) -> Option<String> {
-    info_field(cluster_info, "cluster_my_epoch").map(str::to_owned)
+/// It changes if ranges leave a node of Fulmar and return between two polls. Release 0.3 tells only the cluster's, which changes more often.
+fn epoch_in(info: &str) -> Option<&str> {
+    info_field(info, "cluster_my_epoch").or_else(|| info_field(info, "cluster_epoch"))
 }
 
 impl Feed {
     fn begin(mut node: Node, wait: Duration) -> Done<Self> {
         let first_info: String = node.query(&["INFO"], wait)?;
-        let epoch = match ranges_count(&first_info) {
-            0 => None,
-            _ => epoch_in(&node.query::<String>(&["CLUSTER", "INFO"], wait)?),
-        };
         node.query::<()>(&["HELLO", "3"], wait)?;
         node.query::<()>(&["CLIENT", "TRACKING", "ON", "BCAST"], wait)?;
         Ok(Self {
             node,
             first_info,
-            epoch,
             swaps: None,
         })
     }

@@ -33,6 +33,8 @@ READY_SECONDS_MAX = 25.0
 # The blocks of ports that were given to a node.
 GIVEN = set()
 NAMESPACE_PORT = 7000
+# Nodes use the default port for cluster clients, as most users do. A configured one also changes which port they announce.
+CLIENT_PORT_OFFSET = 10_001
 SECRET = "what-the-nodes-know"
 REDIS_NODE_TIMEOUT_MS = 500
 # For checks that count lost writes. Evictable keys become misses when a deposed primary returns that had written them.
@@ -51,7 +53,7 @@ def slot_of(key):
 
 
 def free_block():
-    """The first of ten loopback ports, of which the first seven are free for TCP and UDP.
+    """The first of ten loopback ports, of which those of a node are free for TCP and UDP. So are its ports for cluster clients.
 
     No block is returned twice: a node binds its ports only when it starts, so an earlier block may look free.
     """
@@ -59,7 +61,7 @@ def free_block():
     for first in random.sample(left, len(left)):
         with contextlib.ExitStack() as probes, contextlib.suppress(OSError):
             for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-                for port in range(first, first + 7):
+                for port in *range(first, first + 5), *range(first + CLIENT_PORT_OFFSET, first + CLIENT_PORT_OFFSET + 3):
                     probe = probes.enter_context(socket.socket(socket.AF_INET, kind))
                     probe.bind(("127.0.0.1", port))
             GIVEN.add(first)
@@ -84,8 +86,8 @@ class Node:
         self.host = network.address(index) if network else "127.0.0.1"
         self.wrapper = network.wrapper(index) if network else []
         first_port = first_port or (NAMESPACE_PORT if network else free_block())
-        (self.port, self.replica_port, self.cluster_port, self.http_port,
-         self.client_port) = range(first_port, first_port + 5)
+        self.port, self.replica_port, self.cluster_port, self.http_port = range(first_port, first_port + 4)
+        self.client_port = cluster.flags.get("cluster_client_port") or self.port + CLIENT_PORT_OFFSET
         self.directory = f"{cluster.directory}/node{index}"
         self.flags = {}
         self.server = None
@@ -144,7 +146,6 @@ class Node:
                     "--maxmemory-policy", "allkeys-lru"]
         flags = {"bind": self.host, "announce": self.host, "port": self.port,
                  "http_port": self.http_port, "cluster_port": self.cluster_port,
-                 "cluster_client_port": self.client_port,
                  "node_dir": self.directory, **cluster.flags, **self.flags}
         command = [cluster.binary, "serve", "--cluster"]
         for name, value in flags.items():

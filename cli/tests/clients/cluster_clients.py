@@ -165,7 +165,7 @@ def ports_of_the_first_release(context):
     for configured in (None, 7_100):
         with Cluster(context, 2, Network(), start=False, cluster_client_port=configured) as cluster:
             node, other = cluster.nodes
-            usual = node.client_port = other.client_port = configured or node.port + 10_001
+            usual = node.client_port
             cluster.start()
             key = cluster.key_of(other)
             for greeting, port in (([], usual), (first, node.port), ([*first, ("CLIENT", "INFO")], usual),

@@ -74,10 +74,10 @@ def metric(server, name):
 def port_blocks():
     """The first port of each block of ten that this check may use; concurrent checks get other blocks.
 
-    Below the kernel's range of ephemeral ports, so that no connection takes one meanwhile.
+    They and the ports for cluster clients, 10,001 higher, are below the kernel's ephemeral ports. So no connection takes one meanwhile.
     """
     place, places = map(int, os.environ.get("FULMAR_CHECKS_PLACE", "0/1").split("/"))
-    return range(20_000 + 10 * place, 32_000, 10 * places)
+    return range(12_000 + 10 * place, 22_000, 10 * places)
 
 
 _last_ports = collections.deque(maxlen=64)

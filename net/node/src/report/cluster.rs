@@ -26,13 +26,13 @@ impl ClusterView {
         write!(out, "cluster_known_nodes:{}\r\n", primaries.len())?;
         write!(out, "cluster_size:{size}\r\n")?;
         write!(out, "cluster_current_epoch:{}\r\n", self.topology.epoch().0)?;
-        let own_epoch = self.config_epoch(self.own);
-        write!(out, "cluster_my_epoch:{}\r\n", own_epoch.0)?;
-        self.write_provisional(out)
+        self.write_own_state(out)
     }
 
-    /// Writes whether this node acts without a quorum, so that its view of the cluster may become void.
-    fn write_provisional(&self, out: &mut String) -> fmt::Result {
+    /// Writes when this node last became a primary, and whether it acts without a quorum, so that its view of the cluster may become void.
+    fn write_own_state(&self, out: &mut String) -> fmt::Result {
+        let own_epoch = self.config_epoch(self.own);
+        write!(out, "cluster_my_epoch:{}\r\n", own_epoch.0)?;
         let is_provisional = u8::from(self.status.is_provisional);
         write!(out, "cluster_provisional:{is_provisional}\r\n")
     }
@@ -52,7 +52,7 @@ impl ClusterView {
         write!(out, "cluster_epoch:{}\r\n", self.topology.epoch().0)?;
         write!(out, "cluster_layout:{}\r\n", self.topology.layout())?;
         write!(out, "cluster_ready:{}\r\n", u8::from(self.status.is_ready))?;
-        self.write_provisional(out)?;
+        self.write_own_state(out)?;
         write!(out, "cluster_members:{}\r\n", self.members.len())?;
         write!(out, "cluster_members_heard:{heard}\r\n")?;
         write!(out, "cluster_ranges_primary:{primaries}\r\n")?;
