@@ -75,14 +75,20 @@ def only_their_own_keys_wait(context):
 def writers_get_their_turn_between_them(context):
     """A pipeline of long commands starves neither the writers of its keys nor a script that may use any key."""
     with context.serve() as server, Connection(server.port, 60) as long, Connection(server.port, 60) as other, ThreadPoolExecutor() as pool:
-        fill(long, 10_000)
-        sizes = pool.submit(pipeline, long, [("SUNIONSTORE", "d", "s")] * 150)
-        while not other.ok("EXISTS", "d"):
-            pass
-        for number in range(3):
-            other.ok("SADD", "s", f"new{number}")
-            other.ok("EVAL", "return redis.call('SADD', 's', ARGV[1])", 0, f"newer{number}")
-        require(sizes.result() == sorted(sizes.result()) and sizes.result()[-1] == 10_006, f"the sizes were {set(sizes.result())}")
+        # On a busy machine, the short pipeline can end before this client has had its turns on a CPU.
+        for count in 150, 1_500:
+            long.ok("FLUSHALL")
+            fill(long, 10_000)
+            sizes = pool.submit(pipeline, long, [("SUNIONSTORE", "d", "s")] * count)
+            while not other.ok("EXISTS", "d"):
+                pass
+            for number in range(3):
+                other.ok("SADD", "s", f"new{number}")
+                other.ok("EVAL", "return redis.call('SADD', 's', ARGV[1])", 0, f"newer{number}")
+            require(sizes.result() == sorted(sizes.result()), "the set has shrunk")
+            if sizes.result()[-1] == 10_006:
+                break
+        require(sizes.result()[-1] == 10_006, f"the sizes were {set(sizes.result())}")
 
 
 @check(timeout=120, only="fulmar")

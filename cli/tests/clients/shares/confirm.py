@@ -218,4 +218,5 @@ def a_busy_primary_does_not_wait_for_a_replica_that_is_cut_off(context):
 
                 wait_until(is_answered, context.patience(5), "the write has a reply")
                 require("outcome is unknown" in str(reply := link.reply()), f"the write got {reply}")
-            cluster.network.heal()
+                cluster.network.heal()
+                wait_until(lambda link=link: link.call("SET", KEY, 3) == b"OK", 30, "writes are confirmed again", 0.1)
