@@ -57,7 +57,7 @@ impl Cache {
     }
 
     /// The memory of the values that are not committed yet.
-    pub(super) fn arriving_bytes(&self) -> usize {
+    pub fn arriving_bytes(&self) -> usize {
         usize::try_from(self.stats.uncommitted_bytes).expect("64 bits")
     }
 

@@ -83,6 +83,16 @@ def each_part_of_a_value_waits_for_the_disk(context):
         require(link.ok("DBSIZE") == 6_400, f"{link.ok('DBSIZE')} keys are left")
 
 
+@check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar")
+def an_edit_that_adds_megabytes_waits_for_the_disk(context):
+    edits = [("SETRANGE", "long", 12 << 20, "x"), ("SETBIT", "long", 96 << 20, 1), ("APPEND", "long", value(1, 12 << 20))]
+    with flash_flags(max_memory="64MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
+        for count, edit in enumerate(edits, 1):
+            flood(link, edit[0], range(3_200))
+            send_all(link, [("SET", "long", "x"), edit, ("DEL", "long")])
+            require(link.ok("DBSIZE") == 3_200 * count, f"{edit[0]} has left {link.ok('DBSIZE')} keys")
+
+
 @check(timeout=120, shards=(1,), only="fulmar")
 def a_replica_keeps_what_is_used_at_its_primary(context):
     with Cluster(context, 2, start=False, max_memory="24MiB", flash_size="48MiB", layout="whole") as cluster:

@@ -4,6 +4,7 @@ use fulmar_cluster::ShardIndex;
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 use fulmar_engine::{Database, Item, Key, Time};
 use fulmar_protocol::CommandError;
+use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::{Fetched, Flash, Placement, Shard, Stubs};
 
 use super::Dispatcher;
@@ -20,6 +21,10 @@ use crate::shards::token::Tokens;
 
 /// So many commands behind one that waits have their strings read meanwhile.
 pub(crate) const READ_AHEAD_COMMANDS: usize = 64;
+
+const APPEND: CommandId = CommandId::named("append");
+const SETRANGE: CommandId = CommandId::named("setrange");
+const SETBIT: CommandId = CommandId::named("setbit");
 
 /// Replicas get a new deadline together with its string.
 const REDATING: [CommandId; 4] = [
@@ -150,6 +155,54 @@ impl<'n> Dispatcher<'n> {
             self.fetch(&keys, tokens)?;
         }
         Ok(bytes)
+    }
+
+    /// The memory that an edit takes although its arguments don't show it: the zeros before a far offset, and the copy of a streamed value.
+    #[inline]
+    pub(super) fn hidden_bytes(
+        &self,
+        (spec, args): Command<'_>,
+        database: Database,
+        tokens: &mut Tokens<'_>,
+    ) -> usize {
+        let number = |text: &[u8]| {
+            parse_i64(text)
+                .and_then(|one| usize::try_from(one).ok())
+                .unwrap_or(0)
+        };
+        // A streamed value is empty in the arguments.
+        let (name, offset, may_be_streamed) = match (spec.id, args) {
+            _ if self.disk.is_none() => return 0,
+            (APPEND, &[_, name, value]) => (name, 0, value.is_empty()),
+            (SETRANGE, &[_, name, offset, value]) => (name, number(offset), value.is_empty()),
+            (SETBIT, &[_, name, bit, _]) => (name, number(bit) / 8, false),
+            _ => return 0,
+        };
+        let (shard, key) = self.placement.place(name);
+        if offset <= LARGE_BYTES && !may_be_streamed || !tokens.holds(shard) {
+            return 0;
+        }
+        let cache = tokens.shard(shard).cache();
+        let old_len = match cache.peek(&key.in_database(database), self.now().time) {
+            Some(item) if !item.is_string() => return 0,
+            old => old.map_or(0, |item| item.value().len()),
+        };
+        // This may include other clients' values.
+        let streamed_bytes = if may_be_streamed {
+            cache.arriving_bytes()
+        } else {
+            0
+        };
+        let len_max = self
+            .process
+            .budget
+            .limit()
+            .min(self.process.config.value_bytes_max);
+        // The edit is refused, or writes nothing.
+        match offset >= len_max || may_be_streamed && streamed_bytes == 0 {
+            true => 0,
+            false => offset.saturating_sub(old_len) + streamed_bytes,
+        }
     }
 
     /// Each command with the keys whose strings it needs. After SELECT or SWAPDB, these may be in any database.

@@ -131,7 +131,7 @@ impl<'n> Dispatcher<'n> {
     ) -> Attempt {
         let (spec, args) = command;
         let bytes = bytes_of(&command);
-        if bytes > CLAIMED_BYTES {
+        if bytes + self.hidden_bytes(command, key.database(), tokens) > CLAIMED_BYTES {
             return self.await_room(&[command], (key.database(), &shard.into()), tokens);
         }
         let mut lag = tokens
@@ -170,7 +170,10 @@ impl<'n> Dispatcher<'n> {
             let args = commands.iter().flat_map(|(_, args)| *args);
             self.await_claim(args.map(|arg| arg.len()), (key, shards), tokens)?;
         }
-        let edited_bytes = self.await_edited_strings(commands, database, tokens)?;
+        let hidden_bytes: usize = storing()
+            .map(|&one| self.hidden_bytes(one, database, tokens))
+            .sum();
+        let edited_bytes = hidden_bytes + self.await_edited_strings(commands, database, tokens)?;
         let bytes = bytes + edited_bytes;
         if let Some(key) = key.as_ref().filter(|_| bytes > LARGE_BYTES)
             && self.collect_room((commands, edited_bytes), (key, shards), tokens)?

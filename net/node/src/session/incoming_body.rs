@@ -74,7 +74,7 @@ impl IncomingBody {
         let (dispatcher, part) = (&mut *context.dispatcher, (context.id, self.bytes_count));
         match &self.new_key {
             Some(key) => {
-                dispatcher.await_room_for_value((database, key), self.len, context.tokens)?
+                dispatcher.await_room_for_value((database, key), self.len, context.tokens)?;
             }
             None => dispatcher.await_room_for_part(part, shard, context.tokens)?,
         }
