@@ -93,6 +93,19 @@ def an_edit_that_adds_megabytes_waits_for_the_disk(context):
             require(link.ok("DBSIZE") == 3_200 * count, f"{edit[0]} has left {link.ok('DBSIZE')} keys")
 
 
+@check(timeout=60, **ONCE)
+def the_copy_of_a_forwarded_value_waits_for_the_disk(context):
+    with Cluster(context, 2, start=False, replicas=0, max_memory="64MiB", flash_size="512MiB") as cluster:
+        for node in cluster.nodes:
+            node.flags["flash_dir"] = node.directory
+        cluster.start()
+        key = cluster.key_of(cluster.nodes[1])
+        with cluster.nodes[0].connect(30) as link:
+            flood(link, "page", range(7_000))
+            send_all(link, [("SET", key, value(1, 12 << 20)), ("DEL", key)])
+            require(link.ok("DBSIZE") == 7_000, f"{link.ok('DBSIZE')} keys are left")
+
+
 @check(timeout=120, shards=(1,), only="fulmar")
 def a_replica_keeps_what_is_used_at_its_primary(context):
     with Cluster(context, 2, start=False, max_memory="24MiB", flash_size="48MiB", layout="whole") as cluster:

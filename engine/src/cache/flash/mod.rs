@@ -96,6 +96,11 @@ impl Cache {
         self.flash_lag(None, 0) == Lag::Much
     }
 
+    /// The same even if memory is free: for a caller that needs more than that.
+    pub fn is_flash_behind(&self) -> bool {
+        (self.flash.as_ref()).is_some_and(|tier| tier.writer.lag(0) == Lag::Much)
+    }
+
     /// How far its limit can fall at once without losing strings that flash would take. One write may have to free all of that.
     pub fn lowerable_bytes(&self) -> usize {
         self.flash.as_ref().map_or(usize::MAX, |tier| {

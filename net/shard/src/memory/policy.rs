@@ -409,7 +409,7 @@ impl Budget {
         let lacking = (self.overdraft_bytes() + bytes).saturating_sub(allowed);
         let has_stubs = |cache: &mut Cache| cache.flash_stats().items > 0;
         let may_give = |cache: &Cache| {
-            cache.free_bytes() > 0 || !(cache.has_only_stubs() || cache.awaits_flash())
+            cache.free_bytes() > 0 || !(cache.has_only_stubs() || cache.is_flash_behind())
         };
         lacking > 0
             && self.allows(bytes, Purpose::Work, held)
