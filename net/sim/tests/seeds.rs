@@ -7,7 +7,7 @@ use fulmar_sim::{Bug, Excuse, Plan, run, shrink};
 
 /// `.ci/long seeds` runs more, and checks that no checker is idle.
 const SEEDS_COUNT: u64 = 10;
-const SEEDS_OF_MENDED_FAULTS: [u64; 15] = [
+const SEEDS_OF_MENDED_FAULTS: [u64; 16] = [
     // The strings of a small node expire, and the tables of compression leave no room for its replicas.
     54_993_777_588_294,
     // The only snapshot of a range is from a branch that began it empty.
@@ -38,6 +38,8 @@ const SEEDS_OF_MENDED_FAULTS: [u64; 15] = [
     142_642_111_993_292,
     // TCP to the replica of confirmed keys is cut in one direction while their primary is busy.
     171_701_978_158_961,
+    // A server is stopped while writes wait for compression.
+    78_962_726_164_574,
 ];
 
 #[test]

@@ -104,7 +104,8 @@ impl Dispatcher<'_> {
         let (process, now) = (self.process, self.now());
         let mut tokens = self.tokens();
         self.compression.is_due = false;
-        if process.is_stopping() {
+        // Until then, writes that came before a stop may be waiting for it.
+        if process.is_drained() {
             return;
         } else if !self.take_for_chore(self.own, &mut tokens) {
             (self.compression.waiting_since, self.compression.is_due) = (None, true);
