@@ -220,3 +220,6 @@ def a_busy_primary_does_not_wait_for_a_replica_that_is_cut_off(context):
                 require("outcome is unknown" in str(reply := link.reply()), f"the write got {reply}")
                 cluster.network.heal()
                 wait_until(lambda link=link: link.call("SET", KEY, 3) == b"OK", 30, "writes are confirmed again", 0.1)
+            # Their other links may still be recovering, and a stop of both would then wait for the drain's timeout.
+            for node in cluster.nodes:
+                node.kill()
