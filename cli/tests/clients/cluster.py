@@ -24,7 +24,7 @@ import time
 import urllib.error
 import urllib.request
 
-from harness import STOP_SECONDS_MAX, CheckFailed, Server, fillable, port_blocks, require, size_bytes, state, wait_until
+from harness import STOP_SECONDS_MAX, CheckFailed, Server, fillable, has_listener, port_blocks, require, size_bytes, state, wait_until
 from resp import Closed, Connection
 
 SLOTS = 16_384
@@ -169,7 +169,7 @@ class Node:
         require(self.is_running, f"{self} ended with {self.server.process.returncode}:\n"
                                  f"{self.server.log_tail()}")
         with socket.socket() as probe:
-            return probe.connect_ex(self.address) == 0
+            return probe.connect_ex(self.address) == 0 and has_listener(self.pid, self.port)
 
     def signal(self, number):
         """Sends a signal to its process."""

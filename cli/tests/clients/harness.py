@@ -36,6 +36,7 @@ START_LINES = {
 UNITS = {"B": 1, "BYTES": 1, "KIB": 1 << 10, "KB": 1 << 10, "MIB": 1 << 20, "MB": 1 << 20,
          "GIB": 1 << 30, "GB": 1 << 30}
 PR_SET_PDEATHSIG = 1
+TCP_LISTEN = "0A"
 LIBC = ctypes.CDLL(None, use_errno=True)
 
 
@@ -160,6 +161,20 @@ def threads_report(pid):
             line += f", {error}"
         lines.append(line)
     return "\n".join(lines)
+
+
+def has_listener(pid, port):
+    """Whether this process listens on a TCP port. A killed server's port goes on accepting until the kernel has removed its io_uring."""
+    targets = set()
+    for name in os.listdir(f"/proc/{pid}/fd"):
+        with contextlib.suppress(FileNotFoundError):
+            targets.add(os.readlink(f"/proc/{pid}/fd/{name}"))
+    for table in ("tcp", "tcp6"):
+        with contextlib.suppress(FileNotFoundError), open(f"/proc/{pid}/net/{table}") as file:
+            for _, local, _, kind, *_, inode in (line.split()[:10] for line in file):
+                if kind == TCP_LISTEN and local.endswith(f":{port:04X}") and f"socket:[{inode}]" in targets:
+                    return True
+    return False
 
 
 def rss_bytes(pid):
