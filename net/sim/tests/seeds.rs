@@ -7,7 +7,7 @@ use fulmar_sim::{Bug, Excuse, Plan, run, shrink};
 
 /// `.ci/long seeds` runs more, and checks that no checker is idle.
 const SEEDS_COUNT: u64 = 10;
-const SEEDS_OF_MENDED_FAULTS: [u64; 16] = [
+const SEEDS_OF_MENDED_FAULTS: [u64; 17] = [
     // The strings of a small node expire, and the tables of compression leave no room for its replicas.
     54_993_777_588_294,
     // The only snapshot of a range is from a branch that began it empty.
@@ -40,6 +40,8 @@ const SEEDS_OF_MENDED_FAULTS: [u64; 16] = [
     171_701_978_158_961,
     // A server is stopped while writes wait for compression.
     78_962_726_164_574,
+    // An EVALSHA has run beyond a partition, and its repetition gets OOM.
+    88_131_898_394_340,
 ];
 
 #[test]

@@ -41,7 +41,7 @@ use crate::client::service::{Port, Service};
 use crate::connection::{Connection, Progress, Receive};
 use crate::control::{Control, Parts as ControlParts};
 use crate::dispatch::{Dispatcher, HeldReply, Prefetched};
-use crate::forward::forwards::{Destination, Reply, Target};
+use crate::forward::forwards::{Destination, Forward, Reply, Target};
 use crate::host::{Backend, Completion, ConnectionId, ListeningSocket, Operation, failure};
 use crate::process::Process;
 use crate::process::core_handle::CoreHandle;
@@ -130,6 +130,8 @@ pub struct Core<'n, B> {
     slow_readers: Vec<ConnectionId>,
     /// Connections whose receive ended because there was no free buffer.
     starved: Vec<ConnectionId>,
+    /// Forwarded writes that may have had their effect at a lost node, and are running here again as long commands.
+    repeated: Vec<Forward>,
     crowd: crowd::Crowd,
     /// Cores to wake.
     doorbells: Vec<u32>,
@@ -191,6 +193,7 @@ impl<'n, B: Backend> Core<'n, B> {
             sendable: Vec::new(),
             slow_readers: Vec::new(),
             starved: Vec::new(),
+            repeated: Vec::new(),
             crowd: crowd::Crowd::default(),
             doorbells: Vec::new(),
             backlog: VecDeque::new(),
@@ -630,6 +633,7 @@ impl<'n, B: Backend> Core<'n, B> {
 
     /// Fills in a reply of this node that comes later than its command.
     fn fill_late(&mut self, destination: Destination, mut reply: Replies) {
+        self.correct_repeated(&destination, &mut reply);
         let Some(connection) = self.connections.get_mut(destination.connection) else {
             return self.dispatcher.cleanups.release(reply.take_leases());
         };

@@ -1,10 +1,14 @@
 //! Passes what has become of forwarded commands to their connections.
 
+use fulmar_protocol::CommandError;
+
 use super::Core;
 use crate::forward::forwards::Forward;
 use crate::forward::forwards::{Destination, Filled, Reply, Target};
 use crate::host::{Backend, ConnectionId};
 use crate::request::{Returned, execute_returned};
+use crate::wire::form::with_sink;
+use crate::wire::replies::Replies;
 
 impl<B: Backend> Core<'_, B> {
     pub(super) fn fill_short_replies(&mut self) {
@@ -41,6 +45,24 @@ impl<B: Backend> Core<'_, B> {
                 connection.output.end_passed();
             }
             self.fill_late(held.destination, held.reply);
+        }
+    }
+
+    /// Replaces the late error of a repeated write, if an earlier attempt may have had its effect.
+    pub(super) fn correct_repeated(&mut self, destination: &Destination, reply: &mut Replies) {
+        let name = (destination.connection, destination.target);
+        let Some(write) = self
+            .repeated
+            .extract_if(.., |one| one.name() == name)
+            .next()
+        else {
+            return;
+        };
+        if reply.bytes.starts_with(b"-") && write.stays_unknown_after(&reply.bytes) {
+            reply.bytes.clear();
+            with_sink(destination.form, reply, |sink| {
+                sink.error(&CommandError::OutcomeUnknown);
+            });
         }
     }
 
@@ -108,10 +130,10 @@ impl<B: Backend> Core<'_, B> {
                         Some(Returned::Unconfirmed) => continue,
                         later => {
                             waiting.push(id);
-                            if let (None | Some(Returned::NotNow), Some(nodes)) =
-                                (later, dispatcher.nodes_mut())
-                            {
-                                nodes.keep(forward);
+                            match (later, dispatcher.nodes_mut()) {
+                                (None | Some(Returned::NotNow), Some(nodes)) => nodes.keep(forward),
+                                _ if forward.may_be_executed() => self.repeated.push(*forward),
+                                _ => {}
                             }
                             continue;
                         }

@@ -178,19 +178,21 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         dispatcher.held_replies.len(),
         dispatcher.confirmations.replies.len(),
     );
-    let failures =
-        |dispatcher: &Dispatcher<'_>| forward.id.map(|id| dispatcher.commands().failed_count(id));
-    let failed_count = failures(dispatcher);
+    let mut has_failed = false;
     let mut context = Context::new(connection, &mut tokens, &mut output, dispatcher);
     context.contender = Contender::Forwards;
     let attempt = forward.args.with_argv(|&argv| {
-        // EVALSHA was spelled out, so the id is not its own.
         let chains = &mut Vec::new();
         let request = &mut Request::parse(argv, chains, form)?;
-        context.aside(target, |context| client.attempt(request, context))
+        // EVALSHA was spelled out as EVAL, so this may differ from `forward.id`.
+        let id = request.spec.id;
+        let failed_count = context.dispatcher.commands().failed_count(id);
+        let attempt = context.aside(target, |context| client.attempt(request, context));
+        has_failed = context.dispatcher.commands().failed_count(id) > failed_count;
+        attempt
     });
     let is_split = matches!(attempt, Err(Halt::Refuse(CommandError::CrossSlot)));
-    let has_failed = is_split || failures(context.dispatcher) > failed_count;
+    has_failed |= is_split;
     if let Some(held) = context
         .dispatcher
         .confirmations

@@ -79,7 +79,7 @@ impl Forward {
         self.is_cancelled_in_branch && !(self.is_idempotent && self.may_write())
     }
 
-    fn name(&self) -> Name {
+    pub(crate) fn name(&self) -> Name {
         (self.destination.connection, self.destination.target)
     }
 
