@@ -28,8 +28,8 @@ pub use call::{Call, execute};
 pub use data::combined::{CombinedReply, Deltas, Increment, Turn};
 pub use data::matching::STEP_KEYS;
 pub use data::{
-    Combination, ScanOptions, decode_library_record, dump_libraries, listed_pattern, rdb,
-    restore_libraries, scan_cursor,
+    Combination, ScanOptions, decode_library_record, dump_libraries, last_byte_of_bit_fields,
+    listed_pattern, rdb, restore_libraries, scan_cursor,
 };
 pub use guards::{CHECKED_MARK, WRITTEN_MARK, WatchedKey, is_guard};
 pub use route::{Route, route};

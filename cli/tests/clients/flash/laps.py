@@ -85,7 +85,8 @@ def each_part_of_a_value_waits_for_the_disk(context):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def an_edit_that_adds_megabytes_waits_for_the_disk(context):
-    edits = [("SETRANGE", "long", 12 << 20, "x"), ("SETBIT", "long", 96 << 20, 1), ("APPEND", "long", value(1, 12 << 20))]
+    edits = [("SETRANGE", "long", 12 << 20, "x"), ("SETBIT", "long", 96 << 20, 1), ("BITFIELD", "long", "SET", "u8", f"#{12 << 20}", 1),
+             ("APPEND", "long", value(1, 12 << 20))]
     with flash_flags(max_memory="64MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
         for count, edit in enumerate(edits, 1):
             flood(link, edit[0], range(3_200))

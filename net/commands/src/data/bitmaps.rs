@@ -1,6 +1,6 @@
 //! Commands on single bits of strings. Bit 0 is the highest of the first byte.
 
-mod fields;
+pub(super) mod fields;
 
 use std::ops::Range;
 

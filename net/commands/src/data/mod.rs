@@ -25,6 +25,7 @@ mod steps;
 pub(crate) mod streams;
 pub(crate) mod strings;
 
+pub use bitmaps::fields::last_byte_of_bit_fields;
 pub use collections::algebra::foreign::Combination;
 pub use databases::{ScanOptions, listed_pattern, scan_cursor};
 pub use dump::{decode_library_record, dump_libraries, rdb, restore_libraries};

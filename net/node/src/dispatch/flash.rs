@@ -1,6 +1,7 @@
 //! Lets commands wait for their strings on flash.
 
 use fulmar_cluster::ShardIndex;
+use fulmar_commands::last_byte_of_bit_fields;
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 use fulmar_engine::{Database, Item, Key, Time};
 use fulmar_protocol::CommandError;
@@ -25,6 +26,7 @@ pub(crate) const READ_AHEAD_COMMANDS: usize = 64;
 const APPEND: CommandId = CommandId::named("append");
 const SETRANGE: CommandId = CommandId::named("setrange");
 const SETBIT: CommandId = CommandId::named("setbit");
+const BITFIELD: CommandId = CommandId::named("bitfield");
 
 /// Replicas get a new deadline together with its string.
 const REDATING: [CommandId; 4] = [
@@ -176,10 +178,14 @@ impl<'n> Dispatcher<'n> {
             (APPEND, &[_, name, value]) => (name, 0, value.is_empty()),
             (SETRANGE, &[_, name, offset, value]) => (name, number(offset), value.is_empty()),
             (SETBIT, &[_, name, bit, _]) => (name, number(bit) / 8, false),
+            (BITFIELD, &[_, name, ..]) => (name, last_byte_of_bit_fields(args).unwrap_or(0), false),
             _ => return 0,
         };
+        if offset <= LARGE_BYTES && !may_be_streamed {
+            return 0;
+        }
         let (shard, key) = self.placement.place(name);
-        if offset <= LARGE_BYTES && !may_be_streamed || !tokens.holds(shard) {
+        if !tokens.holds(shard) {
             return 0;
         }
         let cache = tokens.shard(shard).cache();

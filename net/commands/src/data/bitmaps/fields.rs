@@ -60,6 +60,12 @@ impl<'a> BitFields<'a> {
         }
     }
 
+    /// The fields that the valid ones write.
+    fn written(self) -> impl Iterator<Item = BitField> {
+        let writes = |(field, action)| (action != BitFieldAction::Get).then_some(field);
+        self.flatten().filter_map(writes)
+    }
+
     /// Whether all of them are valid and none writes.
     fn only_read(self) -> bool {
         { self }.all(|one| matches!(one, Ok((_, BitFieldAction::Get))))
@@ -138,18 +144,20 @@ pub(super) fn bit_field_access(args: &[&[u8]]) -> &'static [&'static str] {
     }
 }
 
+/// The offset of the last byte that a BITFIELD writes, if it writes any.
+pub fn last_byte_of_bit_fields(args: &[&[u8]]) -> Option<usize> {
+    BitFields::new(args).written().map(last_byte).max()
+}
+
 pub(super) fn bit_field(call: &mut Call<'_>, may_write: bool) -> Replied {
     let fields = BitFields::new(call.args);
     { fields }.try_for_each(|one| one.map(|_| ()))?;
     if !may_write && !fields.only_read() {
         return Err(CommandError::BitFieldReadOnly);
     }
-    let written = fields
-        .flatten()
-        .filter(|(_, action)| *action != BitFieldAction::Get);
     // One more, for the byte that makes the value long enough.
-    let writes_count = written.clone().count() + 1;
-    let last = written.map(|(field, _)| last_byte(field)).max();
+    let writes_count = fields.written().count() + 1;
+    let last = last_byte_of_bit_fields(call.args);
     let mut entry = call.keys.entry(call.args[1]);
     let bytes_count = match last {
         Some(last) if last >= entry.value_bytes_max() => return Err(CommandError::BitOffset),
