@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use fulmar_cluster::coordinator::timing::OPERATOR_REQUEST_MS;
+use fulmar_cluster::coordinator::timing::{EXTRA_TIMEOUT_MS_MAX, OPERATOR_REQUEST_MS, SILENT_MS};
 
 use super::status::{self, Status};
 use crate::line::Line;
@@ -15,6 +15,8 @@ const DRAIN_STALL_MAX: Duration = Duration::from_secs(45);
 const FAILOVER_MAX: Duration = Duration::from_secs(20);
 /// CLUSTER BRANCH holds for so long.
 const BRANCH_MAX: Duration = Duration::from_millis(OPERATOR_REQUEST_MS);
+/// A member that has died counts as heard for at most so long.
+const HEARD_MAX: Duration = Duration::from_millis(SILENT_MS + EXTRA_TIMEOUT_MS_MAX);
 
 /// Whether to start or cancel moves.
 pub(super) enum Moves {
@@ -176,7 +178,7 @@ pub(super) fn watch_moves(mut node: Node, is_cancelled: bool) -> Result<Ending, 
 
 /// Sends CLUSTER ADOPT. The node must be the founder of the branch.
 pub(super) fn adopt(mut node: Node) -> Result<Ending, NodeError> {
-    let status = node.status()?;
+    let status = status_once_deaths_are_noticed(&mut node)?;
     let heard_count = status.members.iter().filter(|member| member.heard).count();
     if status.refuses_writes
         || status.branch_founder.is_none() && 2 * heard_count <= status.members.len()
@@ -198,6 +200,28 @@ pub(super) fn adopt(mut node: Node) -> Result<Ending, NodeError> {
     Ok(Ending::Well)
 }
 
+/// Waits until all members that count as heard answer. Those that are still heard after [`HEARD_MAX`] are alive, although
+/// this program can't reach them.
+fn status_once_deaths_are_noticed(node: &mut Node) -> Result<Status, NodeError> {
+    let started = Instant::now();
+    loop {
+        let is_late = started.elapsed() > HEARD_MAX;
+        let status = node.status()?;
+        let is_gone = |member: &status::Member| {
+            let other = node.another(&member.address());
+            matches!(
+                other.and_then(|mut other| other.ping()),
+                Err(NodeError::Connection { .. } | NodeError::Silent(_) | NodeError::Address(_))
+            )
+        };
+        let is_heard = |member: &&status::Member| member.heard && member.node != status.node;
+        if is_late || !status.members.iter().filter(is_heard).any(is_gone) {
+            return Ok(status);
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
 /// Makes a side form a branch although it has `--minority refuse` or lacks the data, and returns the founder.
 fn found_branch(mut node: Node) -> Result<Node, NodeError> {
     let members = node
@@ -209,9 +233,7 @@ fn found_branch(mut node: Node) -> Result<Node, NodeError> {
         .map(|member| node.another(&member.address()))
         .collect::<Result<Vec<_>, _>>()?;
     // The founder is the most senior, and goes last so that the others answer it.
-    side.iter_mut()
-        .rev()
-        .try_for_each(|one| one.ask::<()>(&["BRANCH"]))?;
+    side.iter_mut().rev().try_for_each(allow_branch)?;
     let started = Instant::now();
     for one in &mut side {
         while one.status()?.branch_founder.is_none() && started.elapsed() < BRANCH_MAX {
@@ -219,6 +241,19 @@ fn found_branch(mut node: Node) -> Result<Node, NodeError> {
         }
     }
     Ok(side.into_iter().next().unwrap_or(node))
+}
+
+/// Sends CLUSTER BRANCH. A node refuses that until it misses its quorum, which is a little later than it misses the members.
+fn allow_branch(node: &mut Node) -> Result<(), NodeError> {
+    let started = Instant::now();
+    loop {
+        match node.ask::<()>(&["BRANCH"]) {
+            Err(NodeError::Refused { .. }) if started.elapsed() < HEARD_MAX => {
+                std::thread::sleep(Duration::from_millis(50));
+            }
+            answer => return answer,
+        }
+    }
 }
 
 impl Status {
