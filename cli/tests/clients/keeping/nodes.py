@@ -10,7 +10,8 @@ import time
 from checks import check
 from cluster import Cluster, Node
 from harness import require, wait_until
-from keeping.data import fill, require_same, send_all, state
+from keeping.data import fill, loaded, require_same, send_all, state
+from resp import encode
 
 ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
 
@@ -222,3 +223,23 @@ def stopped_one_by_one_without_an_alarm(context):
         cluster.start()
         require(cluster.nodes[0].call("DBSIZE") == 300, "keys are lost")
         require(not any(node.log_lines("keys are lost") for node in cluster.nodes), "a false alarm")
+
+
+@check(timeout=30, **ONCE)
+def a_pause_counts_toward_the_age_of_a_snapshot(context):
+    """The node saves before it has learnt of the writes that it has missed."""
+    with Cluster(context, 2, start=False) as cluster:
+        start_with_snapshots(cluster)
+        senior, paused = senior_first(cluster)
+        key = cluster.key_of(paused)
+        with paused.connect() as link:
+            require(link.call("SET", key, "outdated") == b"OK", "SET")
+            paused.pause()
+            senior.kill()
+            link.send(encode("SAVE"))
+            time.sleep(3)
+            paused.resume()
+            require(link.reply() == b"OK", "SAVE")
+        paused.kill()
+        with context.serve(snapshot_dir=paused.flags["snapshot_dir"], snapshot_max_age=3) as server, loaded(server.port) as link:
+            require(link.call("GET", key) is None, "the key from before the pause is loaded")

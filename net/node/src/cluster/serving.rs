@@ -38,6 +38,8 @@ impl Serving {
 pub(crate) struct ServingLease {
     state: AtomicU8,
     renewed_at: AtomicU64,
+    /// The last renewal that allowed any command; 0 before the first.
+    served_at: AtomicU64,
 }
 
 impl ServingLease {
@@ -60,6 +62,18 @@ impl ServingLease {
 
     pub(crate) fn renew(&self, now: Time) {
         self.renewed_at.store(now.0, SeqCst);
+        if self.get().executes(false) {
+            self.served_at.store(now.0, SeqCst);
+        }
+    }
+
+    /// For how long the node has served nothing, pauses of its process included. 0 if it has never served.
+    pub(crate) fn unserved_ms(&self, now: Time) -> u64 {
+        let served_at = self.served_at.load(SeqCst);
+        match now.0.saturating_sub(served_at) {
+            ms if served_at > 0 && ms > PAUSE_MS => ms,
+            _ => 0,
+        }
     }
 
     pub(crate) fn unrenewed_ms(&self, now: Time) -> u64 {
@@ -91,6 +105,26 @@ impl ServingLease {
 #[cfg(test)]
 mod tests {
     use super::{PAUSE_MS, Serving, ServingLease, Time};
+
+    #[test]
+    fn a_pause_counts_as_unserved_until_the_node_serves_again() {
+        let lease = ServingLease::default();
+        lease.renew(Time(1_000));
+        assert_eq!(lease.unserved_ms(Time(5_000)), 0);
+
+        lease.set(Serving::Everything);
+        lease.renew(Time(5_000));
+        assert_eq!(lease.unserved_ms(Time(5_000 + PAUSE_MS)), 0);
+        assert_eq!(lease.unserved_ms(Time(65_000)), 60_000);
+
+        lease.set(Serving::Unconfirmed);
+        lease.renew(Time(65_000));
+        assert_eq!(lease.unserved_ms(Time(66_000)), 61_000);
+
+        lease.set(Serving::Everything);
+        lease.renew(Time(66_000));
+        assert_eq!(lease.unserved_ms(Time(66_000)), 0);
+    }
 
     #[test]
     fn a_decision_from_before_a_stall_does_not_resume_commands() {

@@ -32,7 +32,8 @@ impl<B: Backend> Core<'_, B> {
             self.process.snapshots.tick(
                 &self.process.budget,
                 &self.process.host,
-                self.dispatcher.now(),
+                self.dispatcher.now().time,
+                self.process.current_unix_ms(self.dispatcher.now()),
                 version,
             );
             self.process.snapshots.retry_mark(&*self.process.host);

@@ -245,12 +245,13 @@ impl Snapshots {
             .set(budget.limit() / SWEEP_MEMORY_DIVISOR + backlog_bytes);
     }
 
-    /// To be called at each tick of the first core. `version` changes with the node's data.
+    /// To be called at each tick of the first core. `version` changes with the node's data, which was last current at `current_unix_ms`.
     pub(crate) fn tick(
         &self,
         budget: &Budget,
         host: &Arc<dyn Host>,
-        now: Now,
+        now: Time,
+        current_unix_ms: u64,
         version: impl FnOnce() -> u64,
     ) {
         let Some(config) = &self.config else {
@@ -259,11 +260,11 @@ impl Snapshots {
         self.set_memory_aside(budget);
         let mut state = lock(&self.state);
         attempt::release_stalled(&mut state);
-        let idle_ms = u128::from(now.time.0.saturating_sub(state.ended_at.0));
+        let idle_ms = u128::from(now.0.saturating_sub(state.ended_at.0));
         let is_idle = state.attempt.is_none() && !state.is_file_current();
         let has_moved = state
             .moved_at
-            .take_if(|at| is_idle && now.time.0 >= at.0 + MOVES_PAUSE_MS)
+            .take_if(|at| is_idle && now.0 >= at.0 + MOVES_PAUSE_MS)
             .is_some();
         let was_flushed = is_idle && std::mem::take(&mut state.was_flushed);
         if state.has_renewal_failed() || (has_moved || was_flushed) && state.every.is_some() {
@@ -278,7 +279,7 @@ impl Snapshots {
             drop(state);
             let version = version();
             let state = &mut *lock(&self.state);
-            if !state.renews_file(version, config, host, now) {
+            if !state.renews_file(version, config, host, now, current_unix_ms) {
                 self.want(state);
             }
         }

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use fulmar_shard::Now;
+use fulmar_engine::Time;
 
 use super::State;
 use super::found::stored_id;
@@ -18,13 +18,14 @@ pub(super) struct Unchanged {
 }
 
 impl State {
-    /// A regular snapshot is due. True if the last one does as well.
+    /// A regular snapshot is due. True if the last one does as well. It is then noted as current until `unix_ms`.
     pub(super) fn renews_file(
         &mut self,
         version: u64,
         config: &SnapshotConfig,
         host: &Arc<dyn Host>,
-        now: Now,
+        now: Time,
+        unix_ms: u64,
     ) -> bool {
         let id = self.replaceable.filter(|_| self.failure.is_none());
         let last = self.unchanged.replace(Unchanged {
@@ -38,15 +39,12 @@ impl State {
             return false;
         };
         let config = config.clone();
-        let (unix_ms, outcome) = (
-            now.unix_ms.max(0).cast_unsigned(),
-            Arc::new(OnceLock::new()),
-        );
+        let outcome = Arc::new(OnceLock::new());
         self.unchanged = Some(Unchanged {
             version,
             note: Some((unix_ms, Arc::clone(&outcome))),
         });
-        self.ended_at = now.time;
+        self.ended_at = now;
         let own_host = Arc::clone(host);
         let write = move || {
             let note = format!("{id:016x} {unix_ms}\n");

@@ -314,9 +314,13 @@ impl Attempt {
         let streams = indices().map(finish).collect();
         // A SAVE that comes later must see that this attempt is closed.
         let state = lock(&process.snapshots.state);
+        let unix_ms = now.unix_ms.max(0).cast_unsigned();
         let mut summary = Summary {
             format: self.format,
-            unix_ms: now.unix_ms.max(0).cast_unsigned(),
+            unix_ms: match state.last {
+                Last::Due => unix_ms,
+                _ => process.current_unix_ms(now),
+            },
             occasion: match state.last {
                 Last::Due if state.is_cluster_stop => Occasion::ClusterStop,
                 Last::Due => Occasion::Stop,
@@ -337,10 +341,6 @@ impl Attempt {
         self.ranges
             .get_or_init(|| summary.copies().map(|copy| copy.range).collect());
         self.append(summary.seal(self.id));
-        self.close(Ok((
-            summary.occasion,
-            summary.unix_ms,
-            summary.items_count(),
-        )));
+        self.close(Ok((summary.occasion, unix_ms, summary.items_count())));
     }
 }
