@@ -54,6 +54,8 @@ def same_as_redis(context):
         for key in agree(context, referee, links, 200_000 if context.long else 5_000, NewerCommands):
             if referee.call("TYPE", key) == b"stream":
                 equal(*(fields(link.ok("XINFO", "GROUPS", key)) for link in (links[0], referee)), f"the groups of {key}")
+        for command in ("INCREX {x} BYFLOAT 1 LBOUND inf SATURATE", "INCREX {x} BYFLOAT 1 UBOUND -inf", "SET {x} inf", "INCREX {x} BYFLOAT 1"):
+            equal(links[0].call(*command.split()), referee.call(*command.split()), command)
         cluster.verify()
 
 

@@ -167,8 +167,10 @@ impl<'a> Options<'a> {
             N::read("LBOUND", self.lowest, min)?,
             N::read("UBOUND", self.highest, max)?,
         );
+        // An infinite bound was read as a limit, but lies beyond it.
+        let admits_none = lowest > highest || self.is_float && (lowest == max || highest == min);
         let expiry = match self.time {
-            _ if lowest > highest => {
+            _ if admits_none => {
                 return Err(CommandError::Other("LBOUND can't be greater than UBOUND"));
             }
             Some(time) => call.keys.expiry_at(time.deadline(call.name)?),
@@ -188,7 +190,7 @@ impl<'a> Options<'a> {
         });
         let old = N::read("value", text.as_deref(), N::ZERO)?;
         if self.is_float && (old == min || old == max) {
-            return Err(CommandError::IncrementNotFinite);
+            return Err(CommandError::Other("value cannot be Infinity"));
         }
         let new = match old.plus(step) {
             Some(sum) if (lowest..=highest).contains(&sum) => sum,
