@@ -17,6 +17,8 @@ const LINKS_BYTES_MAX: u64 = 256 << 10;
 const COMPRESSION_BYTES_MAX: u64 = 3 << 19;
 /// How long a node may take to say that its replicas don't fit.
 const TELLING_US_MAX: u64 = 1_000 * MS;
+/// Its status then begins with these words.
+const NO_ROOM: &str = "waiting for memory";
 
 pub(crate) fn items_bytes(stats: &Stats) -> u64 {
     stats.pages_in_use * PAGE_BYTES as u64 + stats.index_bytes
@@ -39,9 +41,13 @@ pub(crate) fn check_told(
                 .lacks_room(),
         )
     };
+    // A new session forgets what had no room, until that is sent again. The status stays meanwhile.
+    let is_still_told = process.lacks_room_since.is_some()
+        && (process.node.waiting_for()).is_some_and(|text| text.starts_with(NO_ROOM));
     let lacks_room = process
         .shards()
         .any(|index| lacks_room(index) == Some(true));
+    let lacks_room = lacks_room || is_still_told;
     process.lacks_room_since = lacks_room.then(|| process.lacks_room_since.unwrap_or(now));
     let since = process.lacks_room_since.unwrap_or(now);
     let is_told = now - since <= TELLING_US_MAX
