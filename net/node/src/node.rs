@@ -1,5 +1,6 @@
 //! A node as its host sees it: it makes the cores, and can be asked to stop.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::ShardIndex;
@@ -169,6 +170,12 @@ impl Node {
     /// What `status` says that it is waiting for.
     pub fn waiting_for(&self) -> Option<String> {
         self.process.cluster.as_ref()?.admin.status().waiting_for
+    }
+
+    /// Whether it is leaving its ranges to members with more memory.
+    pub fn is_stepping_down(&self) -> bool {
+        (self.process.cluster.as_ref())
+            .is_some_and(|shared| shared.is_stepping_down.load(Ordering::Relaxed))
     }
 
     /// How many merges it has yet to send.

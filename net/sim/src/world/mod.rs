@@ -323,6 +323,7 @@ impl World<'_> {
                 checkers.timeline.note_eviction(machine, item, now)
             });
         }
+        self.scene.checkers().timeline.steps_down[machine] = process.node.is_stepping_down();
         if process.node.is_stopping() {
             self.scene.checkers().timeline.stopped_at[machine] = Some(now);
         }

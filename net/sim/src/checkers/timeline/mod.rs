@@ -42,6 +42,8 @@ pub(crate) struct Timeline {
     pub(crate) spread_at: [Option<u64>; MACHINES_MAX],
     /// When it was last asked to leave.
     pub(crate) drained_at: [Option<u64>; MACHINES_MAX],
+    /// Whether it is leaving its ranges to larger nodes, for which it has itself removed.
+    pub(crate) steps_down: [bool; MACHINES_MAX],
     /// Its process did not run; a core of it was busy or did not run; its memory was nearly full.
     pub(crate) stalled: Spans,
     pub(crate) busy: Spans,
@@ -80,6 +82,7 @@ impl Timeline {
             stopped_at: [None; MACHINES_MAX],
             spread_at: [None; MACHINES_MAX],
             drained_at: [None; MACHINES_MAX],
+            steps_down: [false; MACHINES_MAX],
             stalled: Spans::default(),
             busy: Spans::default(),
             full: Spans::default(),
@@ -168,7 +171,7 @@ impl Timeline {
         }
     }
 
-    /// The node of a machine has a new view. No node is removed that runs and can be reached.
+    /// The node of a machine has a new view. No node is removed that runs and can be reached, unless it steps down.
     pub(crate) fn note_view(&mut self, machine: usize, view: &ClusterView, now: u64) -> Verdict {
         let topology = view.topology();
         let name = |one: &Topology| (one.cluster(), one.epoch(), one.branch());
@@ -240,7 +243,11 @@ impl Timeline {
             Some(period) => (period.silenced | overdue & period.changed, period.changed),
             None => (0, 0),
         };
-        require(gone & !(silenced | changed) == 0, || {
+        // That is no failover: the node's writes must reach its successors.
+        let stepping_down = (0..MACHINES_MAX)
+            .filter(|&machine| self.setup.is_memory_full && self.steps_down[machine])
+            .fold(0, |bits, machine| bits | 1 << machine);
+        require(gone & !(silenced | changed | stepping_down) == 0, || {
             format!("the living nodes {gone:#b} were removed")
         })?;
         require(!is_branch || silenced != 0, || {
