@@ -6,8 +6,9 @@ import time
 
 from checks import check
 from cluster import Cluster
-from harness import require
+from harness import require, wait_until
 from limit.full_memory import pipeline
+from memory import used_memory
 from resp import Connection, ErrorReply, encode
 
 ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
@@ -222,6 +223,29 @@ def a_rename_is_whole_beside_a_script_that_takes_all_memory(context):
                 reply = link.call("RENAME", number, number + 1)
             counts = [link.ok("SCARD", key) for key in (number, number + 1)]
             require(counts == [0, 25_000], f"round {number}: {counts} members after {reply}")
+
+
+@check(timeout=60, **{**ONCE, "shards": (4,)})
+def a_script_gets_no_memory_that_a_rename_frees(context):
+    """The names 7 and 8 belong to different shards. In some rounds the script has a third, and another core."""
+    script = """local function now() local time = redis.call('time') return time[1] + time[2] / 1e6 end
+        local element, stop = string.rep('e', 8000), now() + 0.15
+        while now() < stop do redis.pcall('rpush', KEYS[1], element) end"""
+    with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        pipeline(link, [("SADD", 7, *(b"%0200d" % (first + n) for n in range(100))) for first in range(0, 50_000, 100)])
+        link.ok("SET", "gap", "g" * 2_000_000)
+        pad(link, "", range(2_400))
+        link.ok("DEL", "gap")
+        for number in range(24):
+            with Connection(server.port) as other:
+                other.send(encode("EVAL", script, 1, f"list:{number}"))
+                time.sleep(0.02)
+                link.ok("RENAME", 7 + number % 2, 8 - number % 2)
+                other.reply()
+            used = used_memory(link)
+            require(used < 33 << 20, f"round {number}: {used} bytes are used")
+            link.ok("DEL", f"list:{number}")
+            wait_until(lambda: used_memory(link) < 31 << 20, 5, "the list is freed")
 
 
 @check(timeout=30, **ONCE)

@@ -65,7 +65,8 @@ impl Budget {
         claim
     }
 
-    /// False if the shard has less credit. The bytes count as claimed, and leave the free memory when the claim ends.
+    /// False if the shard has less credit. The bytes count as claimed, and leave the free memory when the claim ends
+    /// or is [settled](Claim::settle_credit).
     pub(super) fn take_credit(&self, place: usize, bytes: usize) -> bool {
         let is_taken = self.credits[place]
             .fetch_update(Relaxed, Relaxed, |credit| credit.checked_sub(bytes))
@@ -137,6 +138,24 @@ impl Claim {
         if let Some(Claimed { budget, places, .. }) = &mut self.0 {
             budget.claims[place].fetch_add(1, Relaxed);
             places.push(place);
+        }
+    }
+
+    /// Takes the credit that was used so far out of the free memory, and renews it. Memory that is freed afterwards
+    /// then pays for it, and no other claim can take that.
+    pub(crate) fn settle_credit(&self) {
+        let Some(Claimed {
+            budget, credits, ..
+        }) = &self.0
+        else {
+            return;
+        };
+        for (place, raised) in credits {
+            let credit = &budget.credits[*place];
+            let taken = raised.end - credit.load(Relaxed).max(raised.start);
+            credit.fetch_add(taken, Relaxed);
+            budget.free.fetch_sub(taken.cast_signed(), Relaxed);
+            budget.claimed.fetch_sub(taken, Relaxed);
         }
     }
 }

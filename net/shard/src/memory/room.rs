@@ -400,4 +400,30 @@ mod tests {
         assert_eq!(budget.claimed.load(Relaxed), 0);
         assert_eq!(budget.free.load(Relaxed), -6 * PAGE_BYTES.cast_signed());
     }
+
+    #[test]
+    fn no_other_claim_gets_the_memory_that_a_move_gives_back() {
+        let budget = Budget::new(16 * PAGE_BYTES, 2, Eviction::Never);
+        let claim = |index, writes| {
+            let config = Config::new(16 << 20, KeyHasher::new([1, 2, 3, 4]));
+            let mut shard = Shard::new(ShardIndex(index), config, 7).expect("sane limits");
+            budget.claim(writes, &mut shard).expect("never refused")
+        };
+        let take_page = |place| {
+            let budget = Arc::clone(&budget);
+            ShardSupply { budget, place }.take(PAGE_BYTES, Need::LastResort) > 0
+        };
+        let moving = claim(0, Writes::Moving(8 * PAGE_BYTES));
+        let other = claim(1, Writes::Draining);
+        assert_eq!((0..99).take_while(|_| take_page(1)).count(), 16);
+        for _ in 0..4 {
+            assert!(take_page(0));
+            moving.settle_credit();
+            budget.free.fetch_add(PAGE_BYTES.cast_signed(), Relaxed);
+            assert!(!take_page(1));
+        }
+        drop((moving, other));
+        assert_eq!(budget.claimed.load(Relaxed), 0);
+        assert_eq!(budget.free.load(Relaxed), 0);
+    }
 }

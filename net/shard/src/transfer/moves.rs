@@ -46,7 +46,7 @@ pub(crate) fn move_in_pieces(
     let shard = shards.at(source);
     shard.undo_log.save_value(&shard.cache, &from.1, now.time);
     // With that no piece can fail. Little of it is used, since the source gives back as much as the target takes.
-    let (_claim, available) = (
+    let (claim, available) = (
         budget.claim(Writes::Moving(bytes_max), shards),
         budget.available(),
     );
@@ -66,6 +66,10 @@ pub(crate) fn move_in_pieces(
             if cache.free_bytes() >= AHEAD_BYTES.unsigned_abs() || !cache.gather_spare() {
                 break;
             }
+        }
+        // Otherwise a script on another core could take the pages that the source gives back now.
+        if let Some(claim) = &claim {
+            claim.settle_credit();
         }
         let _ = budget.make_room(available + AHEAD_BYTES, usize::MAX, shards);
         let editor = shards.at(target).cache.draft_editor(&mut draft);
