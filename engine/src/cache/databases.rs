@@ -57,6 +57,12 @@ impl Cache {
         follow: impl FnOnce(&mut Self),
     ) {
         self.index.swap(one, two, self.wheel.count());
+        // The first database always has ranges, so each empty one that is swapped with it would keep some.
+        for (first, other) in [(one, two), (two, one)] {
+            if first == Database::FIRST && other != first && self.database_len(other) == 0 {
+                self.index.remove_database(other);
+            }
+        }
         if one.0.max(two.0) < self.config.databases_count && !self.shares.are_alike(one, two) {
             self.begin_relocation();
         }

@@ -8,6 +8,7 @@ import socket
 from checks import check
 from cluster import Cluster
 from harness import require, wait_until
+from memory import used_memory
 from resp import Connection, ErrorReply, encode
 
 MOVE = "local old = redis.call('get', KEYS[1]) redis.call('del', KEYS[1]) return redis.call('set', KEYS[2], old .. ARGV[1])"
@@ -61,6 +62,17 @@ def refused_whole_or_run_whole(context):
         require(pipeline(link, [("MULTI",), ("DEL", "fill:0:1"), ("EXEC",)])[-1] == [1], "so can a transaction")
         link.ok("CONFIG", "SET", "maxmemory", "48mb")
         require(link.call("SET", "new", "v" * 8_000_000) == b"OK", "a higher limit holds at once")
+
+
+@check(timeout=60, shards=(4,), dispatch=("borrow",), only="fulmar")
+def swaps_with_empty_databases_stay_within_the_limit(context):
+    with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        fill(link, 40 << 20)
+        count = link.ok("DBSIZE")
+        for index in [*range(1, 16), 1]:
+            link.ok("SWAPDB", 0, index)
+        require(link.ok("DBSIZE") == count, "the keys are not back")
+        wait_until(lambda: used_memory(link) <= 32 << 20, 2, "the memory is within the limit")
 
 
 @check(timeout=60, shards=(4,), dispatch=("borrow",), only="fulmar")
