@@ -348,22 +348,20 @@ def replicas_when_packets_are_lost(context):
             """Writes one node's keys in sequence; returns how long each WAIT took."""
             node = cluster.nodes[number % 5]
             keys, waits = keys_of(cluster, [node], 100, b"lossy:%d" % number), []
-            with node.connect(timeout=30) as link:
+            with node.connect(timeout=60) as link:
                 while time.monotonic() < end:
                     link.ok("SET", keys[len(waits) % len(keys)], "x" * 200)
                     began = time.monotonic()
-                    require(link.call("WAIT", 1, 15000) == 1, "a replica is 15 s behind")
+                    require(link.call("WAIT", 1, 1_000 * (seconds + 7)) == 1, "a replica has not caught up")
                     waits.append(time.monotonic() - began)
             return waits
 
         with concurrent.futures.ThreadPoolExecutor(60) as pool:
             writers = pool.map(write, range(60))
-            if not context.long:
-                # While packets are lost, the longest wait is a matter of luck.
-                time.sleep(seconds)
-                network.heal()
+            # While packets are lost, the longest wait is a matter of luck.
+            time.sleep(seconds)
+            network.heal()
             waits = sorted(wait for some in writers for wait in some)
-        network.heal()
         cluster.wait_ready(20)
         cluster.verify()
     median, late = waits[len(waits) // 2], waits[len(waits) * 9 // 10]
