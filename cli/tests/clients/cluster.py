@@ -30,6 +30,8 @@ from resp import Closed, Connection
 SLOTS = 16_384
 RANGE_SLOTS = 8
 READY_SECONDS_MAX = 25.0
+# On a busy machine one step of a move can take a second. Some never end, for example to a full node.
+MOVES_STUCK_SECONDS = 3.0
 # The blocks of ports that were given to a node.
 GIVEN = set()
 NAMESPACE_PORT = 7000
@@ -222,6 +224,13 @@ class Node:
     def status(self):
         """What `fulmar cluster status --json` prints."""
         return json.loads(self.cluster.operator("status", "--json", node=self))
+
+    def has_moves(self):
+        """Whether ranges have yet to be copied or handed over."""
+        if self.cluster.is_redis:
+            return False
+        moves = json.loads(self.call_cluster("STATUS"))["moves"]
+        return not moves["paused"] and moves["to_fill"] + moves["to_hand_over"] > 0
 
     def log_lines(self, text):
         """The lines with `text` that its latest process has logged."""
@@ -470,10 +479,10 @@ class Cluster:
         return time.monotonic() - started
 
     def wait_still(self, node, seconds=0.5):
-        """Waits until the epoch has not changed for `seconds`: ranges have stopped moving."""
+        """Waits until the epoch has not changed for `seconds`, or for longer if moves are due: ranges have stopped moving."""
         end = time.monotonic() + READY_SECONDS_MAX
         epoch, since = None, time.monotonic()
-        while time.monotonic() < since + seconds:
+        while (still := time.monotonic() - since) < seconds or (still < MOVES_STUCK_SECONDS and node.has_moves()):
             require(time.monotonic() < end, "the epoch does not stand still")
             now = node.cluster_info()["cluster_current_epoch"]
             if now != epoch:
