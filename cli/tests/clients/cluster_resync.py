@@ -152,6 +152,7 @@ def joins_and_leaves(context):
         node.start()
         cluster.count = 4
         cluster.wait_ready()
+        wait_for_moves(cluster)
         balanced(cluster)
         after = cluster.slots()
         moved = sum(old is not new for old, new in zip(before, after)) // 8
@@ -167,9 +168,15 @@ def joins_and_leaves(context):
         node.terminate()
         cluster.count = 3
         cluster.wait_ready()
+        wait_for_moves(cluster)
         balanced(cluster)
         require_all(cluster, keys, 200, what="after it has left")
         cluster.verify()
+
+
+def wait_for_moves(cluster):
+    """Nodes can be ready before the last primaries have moved."""
+    wait_until(lambda: not any(node.has_moves() for node in cluster.live()), 20, "all ranges are in their places", 0.05)
 
 
 def balanced(cluster):

@@ -192,6 +192,9 @@ def all_restart(context):
         names = {node.call("CLUSTER", "MYID") for node in cluster.nodes}
         before = cluster.slots()
         cluster.nodes[0].call("SET", "k", "v")
+        # A kill takes a while, in which the others would begin a failover.
+        for node in cluster.nodes:
+            node.pause()
         for node in cluster.nodes:
             node.kill()
         for node in cluster.nodes:

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import json
 import os
 import shutil
 import socket
@@ -254,6 +255,18 @@ def in_a_cluster(context):
             node.start()
         first = cluster.nodes[0]
         wait_until(lambda: all(node.http("/-/readyz")[0] == 200 for node in cluster.nodes), 25, "they are ready")
+
+        def status_of(node):
+            with node.connect() as link:
+                link.ok("AUTH", PASSWORD)
+                return json.loads(link.ok("CLUSTER", "STATUS"))
+
+        def is_still():
+            statuses = [status_of(node) for node in cluster.nodes]
+            return len({one["epoch"] for one in statuses}) == 1 and not any(any(one["moves"].values()) for one in statuses)
+
+        # Nodes are ready before the last primaries have moved, and DBSIZE asks them one after the other.
+        wait_until(is_still, 25, "all ranges are in their places", 0.05)
         with RedisCluster(startup_nodes=[ClusterNode(first.host, first.port)], password=PASSWORD) as r:
             for i in range(100):
                 equal(r.set(f"k{i}", i), True)
