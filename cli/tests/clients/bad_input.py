@@ -325,6 +325,7 @@ def long_values_are_sent_from_where_they_lie(context):
         for reader in crowd:
             reader.send(b"".join(encode("GET", keys[i % 3]) for i in range(count)))
         time.sleep(1)
+        wait_until(lambda: answered(crowd) == len(crowd), 15, "each first reply is on its way")
         grown = rss_bytes(server.pid) - before
         require(grown < 8 << 20, f"{grown >> 20} MiB for {4 * count} replies of 24 MiB")
         # The values being sent outlive their keys; later replies see what was written later.

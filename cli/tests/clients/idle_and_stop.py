@@ -102,7 +102,7 @@ def stopped_while_idle(context):
             time.sleep(0.01)
 
 
-def talk(port, results):
+def talk(port, results, served):
     """Sends pipelines until the server exits; the replies must be complete, correct and in order."""
     sent = answered = 0
     link = Connection(port)
@@ -119,6 +119,7 @@ def talk(port, results):
                 got = link.reply()
                 require(got == answered, f"reply {got!r} instead of {answered}")
                 answered += 1
+            served.add(name)
     except Closed as end:
         tail, whole = bytes(end.partial), 0
         while tail and (at := frame_end(tail)) > 0:
@@ -136,12 +137,13 @@ def ends_under_load(context, number, clients):
     server = Server.start(context.server, shards=context.configuration.shards,
                           max_memory="256MiB")
     try:
-        results = []
-        threads = [threading.Thread(target=talk, args=(server.port, results), daemon=True)
+        results, served = [], set()
+        threads = [threading.Thread(target=talk, args=(server.port, results, served), daemon=True)
                    for _ in range(clients)]
         for thread in threads:
             thread.start()
         time.sleep(0.5)
+        wait_until(lambda: len(served) == clients or results, 15, "each client is answered")
         started = time.monotonic()
         server.signal(number)
         code = server.wait(END_SECONDS_MAX)

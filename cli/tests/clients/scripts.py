@@ -6,6 +6,7 @@ import itertools
 import random
 import re
 import resource
+import select
 import sys
 import time
 
@@ -865,6 +866,7 @@ def in_a_cluster(context):
                 digest = links[0].ok("SCRIPT", "LOAD", f"{loaded} -- {number} {len(queued)}")
                 equal(set(execute(links[0], [("EVALSHA", digest, 1, key) for key in queued])), {4}, "a loaded script in MULTI")
         # A replica answers scripts that only read, also long ones.
+        equal(links[0].call("WAIT", 1, 10_000), 1, "the replica has the key")
         replica = next(replicas[0] for first, last, _, replicas in cluster.map() if first <= slot_of(keys[0]) <= last)
         with Connection(replica.replica_port) as link:
             for script in read, f"for i = 1, 3e6 do end {read}":
@@ -959,7 +961,8 @@ def a_long_one_ends_for_a_failover_that_others_decide(context: Context) -> None:
             time.sleep(0.5)
             runner.send(encode("EVAL", "while true do end", 1, key))
             wait_until(lambda: victim not in cluster.owners(heir), 20, "the script's node has the new topology")
-            heir.call("SCRIPT", "KILL")
+            # If the failover came first, the script may not have begun yet.
+            wait_until(lambda: heir.call("SCRIPT", "KILL") == b"OK" or select.select([runner.socket], [], [], 0)[0], 10, "the script ends")
 
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")

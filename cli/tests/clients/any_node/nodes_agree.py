@@ -108,6 +108,7 @@ def tools(context):
         equal(other.call("EVAL_RO", "return 1", 0), 1, "a read-only script runs during a pause")
         other.send(encode("SET", "paused", 1))
         link.ok("DEBUG", "SLEEP", 0.3)
+        wait_until(lambda: fields(link.ok("INFO", "clients"))["blocked_clients"] != "0", 10, "the write waits")
         info = fields(link.ok("INFO", "everything"))
         equal([info["errorstat_ERR"], info["errorstat_NOSCRIPT"], info["blocked_clients"]], ["count=4", "count=1", "1"], "INFO")
         require("latency_percentiles_usec_debug" in info and "avg_ttl=9" in info["db0"], f"{info}")

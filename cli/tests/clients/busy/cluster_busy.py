@@ -151,7 +151,8 @@ def deposed_primary_counts_its_writes(context):
             wait_until(lambda: primary not in cluster.owners(third), 10, "the failover", 0.1)
             primary.resume()
             wait_until(lambda: primary.log_lines("gives up 7 confirmed writes"), 10, "the log has the count", 0.1)
-        count = primary.metrics()["fulmar_cluster_writes_given_up_total"]
+        # It is published after the line is logged.
+        count = wait_until(lambda: primary.metrics()["fulmar_cluster_writes_given_up_total"], 10, "the metric has a count")
         require(count == 7, f"the metric is {count}")
 
 

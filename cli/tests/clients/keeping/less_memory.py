@@ -117,6 +117,6 @@ def a_cluster_says_that_replicas_do_not_fit(context):
         small.flags |= {"max_memory": "24MiB", "weight": 2}
         small.start()
         wait_until(lambda: small.log_lines("waiting for memory"), 30, "the log says it")
-        require("memory" in (ready := str(small.http("/-/readyz"))), ready)
-        require("waiting for memory" in str(small.status()), "the status does not say it")
+        wait_until(lambda: "memory" in str(small.http("/-/readyz")), 10, "readyz says it", 0.05)
+        wait_until(lambda: "waiting for memory" in str(small.status()), 10, "the status says it", 0.05)
         small.kill()
