@@ -134,6 +134,8 @@ def a_lost_replica_is_rebuilt_at_once_and_the_last_node_refuses_writes(context):
         with Cluster(context, 3, layout=layout, share="default CONFIRM replicas", rebuild_delay=600) as cluster:
             primary, replica, third = by_role(cluster, KEY)
             replica.kill()
+            # Until its death is noticed, the others are ready with the old map.
+            wait_until(lambda dead=replica: all(dead not in (one, *others) for _, _, one, others in cluster.map()), 20, "the replica is removed", 0.1)
             cluster.wait_ready()
             equal(primary.call("INCR", KEY), 1, "a write with the new replica")
             third.terminate()

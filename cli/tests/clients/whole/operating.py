@@ -62,10 +62,14 @@ def transactions_fail_over_whole(context):
         cluster.nodes[1].flags["shards"] = 3
         cluster.start()
         for _ in range(30 if context.long else 2):
-            primary, = cluster.owners()
+            primary, replica, *_ = cluster.holders()[0]
             with repeating(lambda node=primary: transfer(node)), repeating(lambda node=primary: transfer(node)):
                 time.sleep(0.3 + generator.random() / 5)
+                with Connection(replica.replica_port) as link:
+                    wait_until(lambda link=link: link.call("EXISTS", *ACCOUNTS) == len(ACCOUNTS), 20, "the replica has all accounts")
                 primary.kill()
+            # Until its death is noticed, the others are ready with the old map.
+            wait_until(lambda dead=primary: cluster.owners() != [dead], 20, "the replica takes over", 0.1)
             cluster.wait_ready()
             amounts = [int(amount) for amount in cluster.live()[0].call("MGET", *ACCOUNTS)]
             require(any(amounts) and sum(amounts) == 0, f"the accounts are {amounts}")
