@@ -6,7 +6,7 @@ import os
 from checks import check
 from cluster import Cluster
 from cluster_network import Network
-from harness import require, wait_until
+from harness import wait_until
 from keeping.nodes import ONCE
 from redis_py import equal
 from resp import Connection
@@ -51,8 +51,9 @@ def deleted_and_replaced_values_stay_gone(context):
         require_values(cluster, gone, None)
         require_values(cluster, keys("untouched"), b"old")
         equal(cluster.nodes[0].call("EXISTS", "hash"), 0, "the hash")
+        wait_until(lambda: total(cluster, "invalidated_keys") > len(gone), 10, "the invalidated keys are counted", 0.1)
         equal(total(cluster, "invalidated_keys"), len(gone) + 1, "invalidated keys")
-        require(total(cluster, "writes_given_up") >= 200, "the discarded writes are not counted")
+        wait_until(lambda: total(cluster, "writes_given_up") >= 200, 10, "the discarded writes are counted", 0.1)
 
 
 @check(timeout=90, **ONCE)

@@ -360,8 +360,9 @@ def two_of_three_nodes_reboot(context):
         write(third, (("SET", number, number) for number in range(3_000)), replicas=1)
         save_and_kill(*rebooted)
         bring_back(cluster, *rebooted)
-        equal((third.call("DBSIZE"), total(cluster, "lost_ranges")), (3_000, 0), "keys, and lost ranges")
-        require(total(cluster, "rolled_back_ranges") > 0, "nothing tells that later writes may be lost")
+        equal(third.call("DBSIZE"), 3_000, "keys")
+        wait_until(lambda: total(cluster, "rolled_back_ranges") > 0, 10, "it tells that later writes may be lost", 0.1)
+        equal(total(cluster, "lost_ranges"), 0, "lost ranges")
 
 
 @check(timeout=100, **ONCE)
