@@ -6,7 +6,7 @@ from certificates import Certificates
 from checks import check
 from cluster import Cluster
 from cluster_tls import files
-from harness import free_port, require, wait_until
+from harness import free_port, has_listener, require, wait_until
 from redis_py import equal
 from resp import Connection, encode
 from sentinel.failover import ONCE, ask, fields, master_of, three_sentinels
@@ -70,6 +70,7 @@ def a_replica_has_all_keyspace_events(context):
 def a_joining_node_sends_clients_on(context):
     with Cluster(context, 3, start=False, sentinel_port=(port := free_port())) as cluster:
         cluster.nodes[0].start()
+        wait_until(lambda: has_listener(cluster.nodes[0].pid, port), 15, "the Sentinel port listens")
         with Connection(port) as link:
             equal(link.ok("SENTINEL", "MASTERS"), [], "MASTERS")
             require("IDONTKNOW" in str(reply := link.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")), reply)
