@@ -263,7 +263,7 @@ def in_a_cluster(context):
 
         def is_still():
             statuses = [status_of(node) for node in cluster.nodes]
-            return len({one["epoch"] for one in statuses}) == 1 and not any(any(one["moves"].values()) for one in statuses)
+            return len({one["epoch"] for one in statuses}) == 1 and not any(one["moves"]["to_fill"] + one["moves"]["to_hand_over"] for one in statuses)
 
         # Nodes are ready before the last primaries have moved, and DBSIZE asks them one after the other.
         wait_until(is_still, 25, "all ranges are in their places", 0.05)

@@ -172,7 +172,7 @@ def the_keys_of_incomplete_copies_can_be_imported(context):
         small.flags["max_memory"] = "24MiB"
         start_with_snapshots(cluster)
         write(large, (("SET", f"{{one range}}{number}", os.urandom(4_000)) for number in range(8_000)))
-        wait_until(lambda: int(small.info("memory")["used_memory"]) > 20 << 20 and small.http("/-/ready")[0] != 200, 20, "it is full", 0.1)
+        wait_until(lambda: "waiting for memory" in str(small.status()["waiting_for"]), 20, "it is full", 0.1)
         small.call("SAVE", timeout=30)
         with imported(context, cluster, f"{small.flags['snapshot_dir']}/cache.snapshot") as spare:
             require(spare.call("DBSIZE") > 3_000, "its keys are left out")
