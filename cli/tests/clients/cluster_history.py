@@ -41,6 +41,7 @@ SETTLE_SECONDS_MAX = 60
 # The longest response gap of any node that was not stopped is added to this slack.
 TTL_SLACK_SECONDS = 0.05
 GONE = re.compile(r"node (\w{16}) .*(considered dead|no longer a member|has restarted)")
+OUTDATED = "ranges were restored from older or incomplete copies"
 # A fault and its repair; a to e are the nodes in a random order.
 FAULTS = {
     "link": ("cut {a} {b}", "heal"),
@@ -99,6 +100,7 @@ class Round:
         self.numbers = {node.info("cluster")["cluster_node_id"]: node.index for node in cluster.nodes}
         self.old_logs, self.played = [], [f"0.000 is {time.time():.3f} since 1970"]
         self.leaving, self.left, self.stopped = set(), set(), set()
+        self.earlier_takeovers = self.outdated_takeovers()
 
     def step(self, verb, *args):
         """Does one step of a schedule."""
@@ -157,6 +159,10 @@ class Round:
                     (leaves if has_left else failures).add(Failure(node, epoch))
         return failures | leaves if failures else failures
 
+    def outdated_takeovers(self):
+        """How often each node has logged that it took over with outdated copies."""
+        return collections.Counter(node for node, log in self.logs() for _ in range(log.count(OUTDATED)))
+
     def last_reads(self):
         """Reads all keys through all nodes; None if a read fails, copies differ or the cluster changed meanwhile."""
         epoch = settle(self.cluster)
@@ -178,7 +184,7 @@ class Round:
         recorder.operations += reads
         silence = max((slow for node, slow in enumerate(recorder.slowest) if node not in self.stopped), default=1)
         return History(recorder.operations, self.failures(), recorder.primary, self.cluster.replicas,
-                       TTL_SLACK_SECONDS + silence)
+                       TTL_SLACK_SECONDS + silence, frozenset(self.outdated_takeovers() - self.earlier_takeovers))
 
     def judge(self, steps, linger, totals):
         """Plays the round and updates `totals`; returns lines that describe the findings."""
@@ -331,6 +337,11 @@ def made_up_histories(_):
         history = History(ops, {Failure(node, 1) for node in failed}, lambda *_: 1)
         found = [finding.rule for finding in history.findings()]
         require(found == ([rule] if rule else []), f"{found}, not {rule}, in {steps} with failures of {failed}")
+    # Node 2 replaces node 1, which returns with the last write.
+    ops = [Operation(key="k", start=at, end=at + 0.5, **step) for at, step in enumerate([a, b, get_a | later, get_b | later])]
+    for outdated, rules in ((), ["old"]), ((0,), ["old"]), ((2,), []):
+        history = History(ops, {Failure(1, 1)}, lambda _, epoch: 1 + epoch, outdated=frozenset(outdated))
+        require([finding.rule for finding in history.findings()] == rules, f"not {rules} with outdated copies at {outdated}")
 
 
 if __name__ == "__main__":

@@ -17,7 +17,8 @@ is safe, or if WAIT confirmed all replicas and no more nodes failed afterwards t
 | reply     | everything | no error but those of docs/reference/differences.md                                             |
 
 A write whose outcome is unknown may be executed at any later time, or never. A SET may be executed twice before its
-reply. A key whose copies were all away may be missed, and then come back with them.
+reply. A key whose copies were all away may be missed, and then come back with them. Likewise, an outdated copy
+that takes over may show an old value until the former primary returns.
 """
 
 import collections
@@ -67,6 +68,7 @@ class History:
     primary: object  # (key, epoch) -> node; None where the epoch's map was not seen
     replicas: int = 1
     ttl_slack: float = 0.0
+    outdated: frozenset = frozenset()  # the nodes that have logged a takeover with outdated copies
 
     def is_safe(self, op):
         """Whether `op` succeeded, and no failure can have affected it."""
@@ -84,6 +86,12 @@ class History:
         return (op.command == "GET" and op.value is None and len({node for node, _ in earlier}) > self.replicas
                 and any(self.primary(op.key, until - 1) in (node, None) for node, until in earlier))
 
+    def may_be_outdated(self, op):
+        """Whether `op` is a read after its key's primary has failed, and a node with outdated copies has replaced it."""
+        return op.command == "GET" and any(
+            until <= op.epoch and self.primary(op.key, until - 1) == node and self.primary(op.key, until) in self.outdated
+            for node, until in self.failures)
+
     def findings(self):
         """The first violation of each key."""
         by_key = collections.defaultdict(list)
@@ -96,8 +104,8 @@ class History:
         yield from (Finding("reply", [op]) for op in ops if op.outcome == UNEXPECTED)
         safe = {op for op in ops if self.is_safe(op)}
         is_counter = any(op.command == "INCR" for op in ops)
-        # Such a miss is judged, but proves nothing about later reads.
-        proofs = {op for op in safe if not self.may_be_away(op)}
+        # Such a read is judged, but proves nothing about later ones.
+        proofs = {op for op in safe if not (self.may_be_away(op) or self.may_be_outdated(op))}
         yield from _of_counter(ops, safe, proofs) if is_counter else self._of_values(ops, safe, proofs)
         last = [op for op in ops if op.is_last and op.outcome == OK]
         if len({op.value for op in last}) > 1 and all(op.ttl == math.inf for op in ops):
