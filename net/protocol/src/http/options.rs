@@ -7,6 +7,8 @@ use super::request::KeyCommand;
 
 pub(super) const JSON: &[u8] = b"application/json";
 pub(super) const OCTET_STREAM: &[u8] = b"application/octet-stream";
+/// The whole seconds that a `u32` of milliseconds holds.
+const SPAN_SECONDS_MAX: f64 = 4_294_967.0;
 
 /// The options of one request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -255,12 +257,10 @@ fn seconds_in(text: &[u8]) -> Option<f64> {
 
 /// A time for the guard, which may be 0.
 fn span_ms(seconds: &[u8]) -> Result<u32, RequestError> {
-    let ms = seconds_in(seconds).and_then(|seconds| {
-        if (0.0..0.001).contains(&seconds) {
-            Some(0)
-        } else {
-            ttl_ms(seconds)
-        }
+    let ms = seconds_in(seconds).and_then(|seconds| match seconds {
+        0.0..0.001 => Some(0),
+        ..=SPAN_SECONDS_MAX => ttl_ms(seconds),
+        _ => None,
     });
     ms.and_then(|ms| ms.try_into().ok())
         .ok_or(RequestError::Span)
