@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use crate::cache::Cache;
-use crate::item::{Extensions, Item, Meta};
+use crate::item::{Extensions, Item, Meta, key_of};
 use crate::key::{Database, Key};
 use crate::order::Queues;
 use crate::slab::Handle;
@@ -39,6 +39,13 @@ impl Cache {
     #[inline(never)]
     fn peek_handle(&self, key: &Key<'_>, now: Time) -> Option<Handle> {
         self.find(key).filter(|&handle| self.is_live(handle, now))
+    }
+
+    /// Whether a range has a live item whose key has this hash; changes nothing. O(1).
+    pub fn has_hash(&self, range: u16, hash: u64, now: Time) -> bool {
+        let is_match = |handle| self.config.hasher.hash(key_of(&self.slab, handle)) == hash;
+        let found = self.index.find(&self.slab, range, hash, is_match);
+        found.is_some_and(|handle| self.is_live(handle, now))
     }
 
     /// Bytes of the chunks that hold a key's live item, estimated for a tree; changes nothing. O(length of a string).

@@ -15,6 +15,7 @@ mod pieces;
 mod pins;
 mod recent_edits;
 mod store;
+mod unversioned;
 mod whole;
 
 use effects::Way;
@@ -70,6 +71,7 @@ pub(crate) struct Replica {
     /// Where it begins in the log.
     command_at: LogOffset,
     pub(crate) absent_keys: absent_keys::AbsentKeys,
+    pub(crate) unversioned: unversioned::UnversionedWrites,
     /// The hash of the key that the present command has logged last.
     last_logged: Option<u64>,
     /// About how much followers must be sent for the present command's long values.
@@ -116,7 +118,7 @@ impl Replica {
                 self.replication
                     .log_flush(database.map(|one| self.labels.of(one)), now.cluster_time());
             }
-            Change::Swap(both) => self.log_swap(both, now),
+            Change::Swap(both) => self.log_swap(both, cache, now),
             Change::Boundary => {
                 self.replication.begin_command();
                 (self.command_bytes, self.hints.is_next_building) = (0, false);
@@ -236,6 +238,7 @@ impl Shard {
             is_transaction: false,
             command_at: LogOffset(0),
             absent_keys: absent_keys::AbsentKeys::default(),
+            unversioned: unversioned::UnversionedWrites::default(),
             last_logged: None,
             command_bytes: 0,
             last_large_write: LogOffset(0),

@@ -10,6 +10,7 @@ from checks import check
 from cluster import Cluster
 from harness import require, wait_until
 from limit.long_values import SPIN
+from memcached.wire import Link, three_nodes
 from redis_py import equal
 from resp import encode
 
@@ -42,6 +43,39 @@ def each_change_aborts(context):
                         equal(execute(link, ("EXISTS", "none"), ("PING",)), [0, b"PONG"], "unchanged")
         link.ok("WATCH", *KEYS)
         equal(execute(link, *writes), [1] * 8, "no aborted transaction has written")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_change_that_leaves_no_trace_aborts(context):
+    string, long, fields = ("SET", "key", 1), ("SET", "key", "x" * 50_000), ("HSET", "key", "a", 1)
+    moved, swap, other_swap = ("MOVE", "key", 1), ("SWAPDB", 0, 1), ("SWAPDB", 1, 2)
+    with three_nodes(context, layout="whole") as cluster:
+        (primary,) = cluster.owners()
+        entry = next(node for node in cluster.nodes if node is not primary)
+        with entry.connect() as link, primary.connect() as other, Link(primary.memcached_port) as memcached:
+
+            def run(commands):
+                for args in commands:
+                    memcached.text(args) if isinstance(args, bytes) else other.ok(*args)
+
+            for before, between, aborts in (
+                ([string], [("EXPIRE", "key", 100), ("PERSIST", "key")], True),
+                ([string], [("GETEX", "key", "EX", 100), ("GETEX", "key", "PERSIST")], True),
+                ([string], [b"touch key 100\r\ntouch key 0\r\n"], True),
+                ([string, ("EXPIREAT", "key", 1 << 32)], [("EXPIREAT", "key", 1 << 32)], True),
+                ([b"ms key 1 E7\r\na\r\n"], [b"ms key 1 E7\r\nb\r\n"], True),
+                *(([write], [swap, swap], True) for write in (string, long, fields)),
+                ([string, moved], [swap, swap], True),
+                ([string, moved], [swap, ("FLUSHDB",)], True),
+                ([("SET", "other", 1)], [swap, swap], False),
+                ([string, moved, string], [other_swap], False),
+                ([string, moved], [other_swap], False),
+                ([string], [("PERSIST", "key"), ("EXPIRE", "key", 100, "XX")], False),
+            ):
+                run([("FLUSHALL",), *before])
+                link.ok("WATCH", "key")
+                run(between)
+                equal(execute(link, ("EXISTS", "none")), None if aborts else [0], f"{between} after {str(before)[:80]}")
 
 
 def take_turns(node, seed, until):

@@ -151,11 +151,13 @@ fn facts_of(head: &Head, now: Now) -> Facts {
 /// The version that a write gives its item. Without one it gets a new one when a client asks.
 #[inline]
 fn new_version(request: &Request<'_>, entry: &mut Entry<'_, '_>) -> Option<Version> {
-    let given = request
-        .new_version
-        .filter(|&version| version != 0)
-        .map(Version);
-    given.or_else(|| request.wants_version.then(|| entry.new_version()))
+    chosen_version(request, entry).or_else(|| request.wants_version.then(|| entry.new_version()))
+}
+
+#[inline]
+fn chosen_version(request: &Request<'_>, entry: &mut Entry<'_, '_>) -> Option<Version> {
+    let number = request.new_version.filter(|&number| number != 0)?;
+    Some(entry.chosen_version(number))
 }
 
 /// Lets `write` append the reply: directly to the client's output, if that is where it goes.
@@ -574,10 +576,7 @@ fn delete(call: &mut Call<'_>) -> Replied {
                 } else {
                     old.attributes.client_flags
                 },
-                version: request
-                    .new_version
-                    .filter(|&version| version != 0)
-                    .map(Version),
+                version: chosen_version(request, &mut entry),
                 freshness: if request.invalidates {
                     Freshness::Invalidated
                 } else {

@@ -135,6 +135,7 @@ impl<'s, 'k> Entry<'s, 'k> {
     /// In a cluster, a text that changes with each write of its value or deadline. If only this node knows that text, a digest
     /// and the deadline in Unix milliseconds follow, each behind a slash. Other copies have about the same.
     pub fn version(&mut self) -> Result<String, CommandError> {
+        let unversioned = self.last_unversioned_write();
         let Some(item) = self.shard.cache.peek(&self.key, self.now.time) else {
             let Shard {
                 replica, random, ..
@@ -151,7 +152,12 @@ impl<'s, 'k> Entry<'s, 'k> {
                 .collection()
                 .is_some_and(|all| all.earliest() <= self.now.for_fields());
             let mark = if has_expired_field { "-" } else { "" };
-            return Ok(format!("{:x}{mark}", item.stamp().map_or(0, u128::from)));
+            let stamp = item.stamp().map_or(0, u128::from);
+            // Only SWAPDB leaves a stamp as it is. A spread cluster lacks it, so there a watch can outlast a move.
+            return Ok(match self.shard.is_whole() {
+                true => format!("{stamp:x}{mark}+{unversioned}"),
+                false => format!("{stamp:x}{mark}"),
+            });
         }
         let unix_ms = item.deadline().map_or(0, |at| {
             self.now
@@ -166,9 +172,20 @@ impl<'s, 'k> Entry<'s, 'k> {
             false => String::new(),
         };
         Ok(format!(
-            "{:x}-{deadline:x}{digest}",
+            "{:x}-{deadline:x}+{unversioned}{digest}",
             self.give_version(item.attributes())?.0
         ))
+    }
+
+    /// Names its last write that the item does not show. Only the primary knows of these, so the name has its term.
+    fn last_unversioned_write(&mut self) -> String {
+        let Some(replica) = &mut self.shard.replica else {
+            return String::new();
+        };
+        let term = fulmar_cluster::Range::from_index(self.key.plain_range())
+            .and_then(|range| replica.replication.last_write(range))
+            .map_or(0, |write| write.term.0);
+        format!("{term:x}.{:x}", replica.unversioned.last(&self.key))
     }
 
     /// The version of its string, which has these attributes. The replicas need not learn of it, so this works at any format level.

@@ -81,6 +81,12 @@ impl Entry<'_, '_> {
         self.shard.cache.new_version()
     }
 
+    /// The version that a client has chosen for the next write.
+    pub fn chosen_version(&mut self, number: u64) -> Version {
+        self.shard.expect_chosen_version(&self.key);
+        Version(number)
+    }
+
     /// Its head, after it has got a version. It stays without one at a replica, or if there is no memory.
     pub fn versioned(&mut self, head: Head) -> Option<Head> {
         if head.attributes.version.is_some() {

@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use fulmar_engine::{Key, Time};
+use fulmar_engine::{Cache, Database, Key, Time};
+
+use super::Labels;
 
 /// A generation ends with this many keys, or after this time.
 const GENERATION_KEYS_MAX: usize = 8_192;
@@ -20,7 +22,7 @@ pub(crate) struct AbsentKeys {
 }
 
 fn name_of(key: &Key<'_>) -> (u16, u64) {
-    (key.plain_range(), key.hash() ^ u64::from(key.database().0))
+    (key.range(), key.hash())
 }
 
 impl AbsentKeys {
@@ -49,9 +51,23 @@ impl AbsentKeys {
 
     pub(super) fn forget_range(&mut self, range: u16) {
         for generation in [&mut self.young, &mut self.old] {
-            while let Some((&name, _)) = generation.range((range, 0)..(range + 1, 0)).next() {
-                generation.remove(&name);
+            for number in Labels::databases().map(|one| one.range(range)) {
+                let names = (number, 0)..=(number, u64::MAX);
+                while let Some((&name, _)) = generation.range(names.clone()).next() {
+                    generation.remove(&name);
+                }
             }
+        }
+    }
+
+    /// Forgets the keys that a swap of these databases brings into being.
+    pub(super) fn forget_swapped(&mut self, both: [Database; 2], cache: &Cache, now: Time) {
+        for generation in [&mut self.young, &mut self.old] {
+            generation.retain(|&(number, hash), _| {
+                let (database, range) = Database::of_range(number);
+                let is_in = |one: Database| cache.has_hash(one.range(range), hash, now);
+                !(both.contains(&database) && both.into_iter().any(is_in))
+            });
         }
     }
 

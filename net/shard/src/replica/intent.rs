@@ -118,6 +118,21 @@ impl Shard {
                 |(hash, at): (u64, Time)| hash == key.hash() && now.time.0 <= at.0 + FOLLOWING_MS;
             replica.hints.is_next_building =
                 !ends_sooner || replica.hints.last_built.is_some_and(was_built);
+            // A deadline can only return to an earlier value through such a step. A stamp changes by itself.
+            let is_same = item.deadline().map(Expiry::At) == Some(expiry);
+            if (ends_sooner || is_same)
+                && item.stamp().is_none()
+                && item.attributes().version.is_some()
+            {
+                replica.unversioned.note_key(key);
+            }
+        }
+    }
+
+    /// The next write gives a key a version that it may have had before.
+    pub(crate) fn expect_chosen_version(&mut self, key: &Key<'_>) {
+        if let Some(replica) = &mut self.replica {
+            replica.unversioned.note_key(key);
         }
     }
 

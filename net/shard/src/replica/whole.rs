@@ -2,14 +2,16 @@
 
 use fulmar_cluster::replication::Replication;
 use fulmar_cluster::{Time, Topology};
-use fulmar_engine::Database;
+use fulmar_engine::{Cache, Database};
 
 use super::{Labels, Replica};
 use crate::{Access, Change, Now, Shard};
 
 impl Replica {
     /// Followers get the labels with each cut.
-    pub(super) fn log_swap(&mut self, both: [Database; 2], now: Now) {
+    pub(super) fn log_swap(&mut self, both: [Database; 2], cache: &Cache, now: Now) {
+        self.unversioned.note_swap(both);
+        self.absent_keys.forget_swapped(both, cache, now.time);
         self.labels.swap(both);
         self.replication
             .log_swap(both.map(|one| one.0), now.cluster_time());
