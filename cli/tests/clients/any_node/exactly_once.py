@@ -10,6 +10,7 @@ from cluster import Cluster
 from cluster_data import is_error, pipeline
 from harness import require
 from resp import Connection, encode
+from returning.setup import by_role
 
 
 async def read_reply(reader):
@@ -61,6 +62,24 @@ def through_kills(context):
             require(set(done) <= set(moved), f"{tag}: a job was moved without a reply")
             rounds_count, lost_count = rounds_count + len(moved), lost_count + len(moved) - len(todo + done)
         context.note(f"{3 * rounds_count} commands, {kills_count} kills, {lost_count} confirmed pushes had not reached their replica")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_repeated_long_script_that_is_refused_stays_unknown(context):
+    """Its forwarding node becomes the primary and runs it. OOM would say that the lost primary has written nothing."""
+    script = "for _ = 1, 3e7 do end return redis.error_reply(ARGV[1])"
+    with Cluster(context, 3) as cluster:
+        primary, replica, _ = by_role(cluster)
+        with replica.connect(30) as refused, replica.connect(30) as failing:
+            for link in (refused, failing):
+                link.ok("SET", "key", 0)
+            primary.pause()
+            refused.send(encode("EVAL", script, 1, "key", "OOM no room"))
+            failing.send(encode("EVAL", script, 1, "key", "ERR its own"))
+            replies = [str(refused.reply()), str(failing.reply())]
+            primary.kill()
+        # The second shows that they were repeated, and did not just time out.
+        require(replies[0].startswith("ERR outcome is unknown") and replies[1] == "ERR its own", f"the scripts got {replies}")
 
 
 @check(timeout=30, only="fulmar")
