@@ -127,6 +127,32 @@ def a_stop_reports_late_keys_that_wait_for_room(context):
 
 
 @check(timeout=100, **ONCE)
+def keys_that_arrived_before_a_wait_for_room_are_not_unmerged(context):
+    """Workers pop the first queues while the others wait. Only the queue that was begun anew counts, and only once."""
+    old_keys, new_keys = ([f"{{a}}{age}:{number}" for number in range(3_500)] for age in ("old", "new"))
+    with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction", max_memory="24MiB") as cluster:
+        late, other, _ = by_role(cluster)
+        write(late, (("RPUSH", key, "first", os.urandom(4_000)) for key in [*old_keys, "{a}jobs"]))
+        go_on_without(cluster, late)
+        write(other, [("RPUSH", "{a}jobs", "new"), *(("SET", key, os.urandom(4_000)) for key in new_keys)])
+        late.start()
+        counts = [0]
+
+        def is_stuck():
+            counts.append(other.call("DBSIZE"))
+            return 3_600 < counts[-2] == counts[-1] < 7_000
+
+        wait_until(is_stuck, 30, "the merge waits for room", 0.5)
+        arrived = other.call("KEYS", "{a}old:*")[:50]
+        write(other, [*(("LPOP", key) for key in arrived), ("DEL", *new_keys)])
+        cluster.wait_ready()
+        equal(other.call("EXISTS", *old_keys), 3_500, "the queues")
+        equal({other.call("LLEN", key) for key in arrived}, {1}, "the jobs that are left")
+        wait_until(lambda: total(cluster, "unmerged_keys") > 0, 10, "the old jobs are counted", 0.1)
+        equal(total(cluster, "unmerged_keys"), 1, "unmerged keys")
+
+
+@check(timeout=100, **ONCE)
 def a_flush_holds_against_a_late_node(context):
     with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction") as cluster:
         late, other, _ = by_role(cluster)

@@ -1,5 +1,8 @@
 //! Encodes the items of a late copy, a few at a time. Nobody writes to such a copy, but its items may expire or be evicted.
 
+use std::collections::HashSet;
+use std::hash::BuildHasher;
+
 use super::MergeStore;
 use crate::replication::limits::MERGE_STEP_BYTES;
 use crate::replication::{
@@ -26,13 +29,39 @@ struct BegunValue {
     piece: Option<Piece>,
 }
 
+/// The items that a primary has stored or turned down. When the merge begins again, they are only named: the primary would
+/// take what it has stored for a client's value, and the item for unmerged.
+#[derive(Default)]
+pub(super) struct Settled {
+    hashes: HashSet<u64>,
+    /// Those of the items that end in the present request, in their order.
+    unanswered: Vec<u64>,
+}
+
+impl Settled {
+    /// The primary has settled this many items of the present request.
+    pub(super) fn handle_reply(&mut self, count: u32) {
+        self.hashes
+            .extend(self.unanswered.drain(..).take(count as usize));
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        (self.hashes.capacity() + self.unanswered.capacity()) * size_of::<u64>()
+    }
+}
+
 impl ItemReader {
     pub(super) fn is_done(&self) -> bool {
         self.is_walked && self.names.is_empty()
     }
 
     /// The next entries. There are none at the end, while a value is read from flash, and until the ages are known.
-    pub(super) fn read(&mut self, range: Range, store: &dyn MergeStore) -> Vec<u8> {
+    pub(super) fn read(
+        &mut self,
+        range: Range,
+        settled: &mut Settled,
+        store: &dyn MergeStore,
+    ) -> Vec<u8> {
         let mut out = Vec::new();
         if store.lacks_ages() {
             return out;
@@ -43,9 +72,6 @@ impl ItemReader {
                 self.is_walked = self.cursor == 0;
                 continue;
             };
-            if !store.want(range, name, Wanted::Now) {
-                break;
-            }
             let (database, key) = store.resolve(range, name);
             let key = [
                 &[
@@ -55,8 +81,11 @@ impl ItemReader {
                 key,
             ]
             .concat();
+            let hash = settled.hashes.hasher().hash_one(&key);
+            let is_settled = settled.hashes.contains(&hash);
             let mut push = |kind: EntryKind<'_>| {
-                let is_last = matches!(kind, EntryKind::Set { .. } | EntryKind::ValueEnd { .. });
+                let is_last = ends_item(kind);
+                settled.unanswered.extend(is_last.then_some(hash));
                 let recency = is_last.then(|| store.recency(range, name)).flatten();
                 for kind in recency.map(EntryKind::Recency).into_iter().chain([kind]) {
                     EntryEncoder(&mut out).entry(&Entry {
@@ -67,6 +96,14 @@ impl ItemReader {
                     });
                 }
             };
+            if is_settled {
+                push(EntryKind::Touch { key: &key });
+                self.names.pop();
+                continue;
+            }
+            if !store.want(range, name, Wanted::Now) {
+                break;
+            }
             let mut begun = self.begun.take();
             store.read(range, name, &mut |item| {
                 self.begun = continue_item(&key, item, begun.take(), &mut push);
@@ -78,6 +115,10 @@ impl ItemReader {
         }
         out
     }
+}
+
+pub(super) fn ends_item(kind: EntryKind<'_>) -> bool {
+    matches!(kind, EntryKind::Set { .. } | EntryKind::ValueEnd { .. })
 }
 
 /// Pushes an item's next entry. Returns `None` after its last.

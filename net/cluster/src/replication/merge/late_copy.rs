@@ -8,7 +8,7 @@ use super::accepted::{Accepted, Knowledge};
 use super::changed_keys::{KeyChange, Reach, Scope};
 use super::dropping::is_cached;
 use super::gaps::{Gap, GapHead, Gaps, Point};
-use super::item_reader::LANE;
+use super::item_reader::{LANE, ends_item};
 use super::message::{LateCopy, Reply, Step};
 use crate::replication::source::Stages;
 use crate::replication::{
@@ -163,12 +163,13 @@ impl Replication {
     ) -> Result<Reply, ReplicationError> {
         let mut reply = Reply::from(Step::Next);
         while !entries.is_empty() && reply.step == Step::Next {
-            decode_entry(&mut entries, &mut |entry: &Entry<'_>| match self
-                .store_entry(accepted, entry.kind, store, now)
-            {
-                Ok(()) | Err(Refusal::Outdated) => {}
-                Err(Refusal::Unmerged) => reply.unmerged_count += 1,
-                Err(Refusal::NoRoom) => reply = Step::Restart.into(),
+            decode_entry(&mut entries, &mut |entry: &Entry<'_>| {
+                match self.store_entry(accepted, entry.kind, store, now) {
+                    Ok(()) | Err(Refusal::Outdated) => {}
+                    Err(Refusal::Unmerged) => reply.unmerged_count += 1,
+                    Err(Refusal::NoRoom) => reply.step = Step::Restart,
+                }
+                reply.settled_count += u32::from(reply.step == Step::Next && ends_item(entry.kind));
             })?;
         }
         Ok(reply)
@@ -193,6 +194,9 @@ impl Replication {
         | EntryKind::ValueBegin {
             key: [database, _, key @ ..],
             ..
+        }
+        | EntryKind::Touch {
+            key: [database, _, key @ ..],
         } = entry
             && let Some(sent) = &mut accepted.sent
         {

@@ -34,6 +34,7 @@ pub(super) enum Request {
     /// Is this copy of use?
     Offer(LateCopy),
     /// Store the entries that follow. Each key is preceded by its database, and by 1 if it has a string or a hash.
+    /// A `Touch` names a key that an earlier attempt has settled.
     Items,
     /// Answer when the replicas have everything.
     End,
@@ -57,6 +58,8 @@ pub(super) struct LateCopy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reply {
     pub(super) step: Step,
+    /// How many of the request's items were stored or turned down. The next found no room.
+    pub(super) settled_count: u32,
     /// The request's items that were not stored, although somebody may miss them.
     pub(super) unmerged_count: u32,
     /// The primary's last snapshot for a merge has failed.
@@ -78,6 +81,7 @@ impl From<Step> for Reply {
     fn from(step: Step) -> Self {
         Self {
             step,
+            settled_count: 0,
             unmerged_count: 0,
             is_unsaved: false,
         }
@@ -87,7 +91,7 @@ impl From<Step> for Reply {
 structs! {
     Message { range, subject, term, body }
     LateCopy { point, is_complete, is_restored, is_live, overdue_ms }
-    Reply { step, unmerged_count, is_unsaved }
+    Reply { step, settled_count, unmerged_count, is_unsaved }
 }
 
 impl Field for Subject {

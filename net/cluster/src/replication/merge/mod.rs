@@ -50,6 +50,7 @@ enum Subject {
 pub(super) struct Merges {
     waiting: VecDeque<(Range, Subject)>,
     outgoing: BTreeMap<(Range, Subject), outgoing::Outgoing>,
+    interrupted: BTreeMap<Range, outgoing::Interrupted>,
     incoming: BTreeMap<(Range, Subject, NodeId), incoming::Incoming>,
     /// The late copies that primaries have accepted, but not got to the end. They stay in here when this node leaves.
     unfinished: RangeSet,
@@ -174,6 +175,7 @@ impl Replication {
             .incoming
             .values()
             .map(incoming::Incoming::heap_bytes);
-        self.merges.tracked_bytes + requests.chain(copies).sum::<usize>()
+        let settled = (self.merges.interrupted.values()).map(|one| one.settled.heap_bytes());
+        self.merges.tracked_bytes + requests.chain(copies).chain(settled).sum::<usize>()
     }
 }

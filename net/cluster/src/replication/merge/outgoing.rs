@@ -2,7 +2,7 @@
 
 use super::backup::Backup;
 use super::changed_keys::RecordCursor;
-use super::item_reader::ItemReader;
+use super::item_reader::{ItemReader, Settled};
 use super::message::{Body, LateCopy, Message, Reply, Request, Step};
 use super::{GapCursor, MergeStore, SendMerge, Subject};
 use crate::message::Field;
@@ -22,9 +22,18 @@ pub(super) struct Outgoing {
     reply: Option<Reply>,
     sends_at: Time,
     wait_ms: u64,
+    settled: Settled,
     unmerged_count: u64,
     /// It has asked that the snapshot with these keys is kept.
     keeps_snapshot: bool,
+}
+
+/// How far a late copy had come when its merge had to begin again.
+pub(super) struct Interrupted {
+    to: Address,
+    term: Term,
+    pub(super) settled: Settled,
+    unmerged_count: u64,
 }
 
 /// Which request comes next.
@@ -60,13 +69,22 @@ impl RangeCopy {
 
 impl Outgoing {
     pub(super) fn heap_bytes(&self) -> usize {
-        self.request.capacity()
+        self.request.capacity() + self.settled.heap_bytes()
     }
 
     /// Whether the primary has answered its last request.
     pub(super) fn is_confirmed(&self) -> bool {
         matches!(self.stage, Stage::End)
             && self.reply.is_some_and(|reply| reply.step == Step::Finish)
+    }
+
+    fn interrupt(&mut self) -> Interrupted {
+        Interrupted {
+            to: self.to,
+            term: self.term,
+            settled: std::mem::take(&mut self.settled),
+            unmerged_count: self.unmerged_count,
+        }
     }
 
     fn make_request(
@@ -94,7 +112,7 @@ impl Outgoing {
                 };
                 (Request::Gap, part)
             }
-            Stage::Items(reader) => match reader.read(copy.range, store) {
+            Stage::Items(reader) => match reader.read(copy.range, &mut self.settled, store) {
                 entries if !entries.is_empty() => (Request::Items, entries),
                 _ if reader.is_done() => (Request::End, Vec::new()),
                 // The ages of a large shard take longer than a primary waits in silence.
@@ -107,7 +125,7 @@ impl Outgoing {
             Stage::Paused => return,
         };
         if request == Request::End {
-            self.stage = Stage::End;
+            (self.stage, self.settled) = (Stage::End, Settled::default());
         }
         Message {
             range: copy.range,
@@ -128,6 +146,11 @@ impl Replication {
             copies
                 .get(range)
                 .is_some_and(|copy| (copy.decided_primary, copy.term) == (Some(one.to), one.term))
+        });
+        merges.interrupted.retain(|&range, one| {
+            copies.get(range).is_some_and(|copy| {
+                copy.is_late() && (copy.decided_primary, copy.term) == (Some(one.to), one.term)
+            })
         });
         for copy in copies.iter() {
             let is_set_aside = copy.role() == Role::None && copy.may_be_wanted();
@@ -204,6 +227,12 @@ impl Replication {
     fn begin_merge(&mut self, (range, subject): (Range, Subject), at: Time) -> Option<Outgoing> {
         let copy = self.copies.get(range)?;
         self.last_session += 1;
+        let earlier = match subject {
+            Subject::Invalidations => None,
+            Subject::LateCopy => self.merges.interrupted.remove(&range),
+        };
+        let (settled, unmerged_count) =
+            earlier.map_or_else(Default::default, |one| (one.settled, one.unmerged_count));
         Some(Outgoing {
             to: copy.decided_primary?,
             term: copy.term,
@@ -217,7 +246,8 @@ impl Replication {
             reply: None,
             sends_at: at,
             wait_ms: MERGE_RESEND_MS,
-            unmerged_count: 0,
+            settled,
+            unmerged_count,
             keeps_snapshot: false,
         })
     }
@@ -257,6 +287,7 @@ impl Replication {
                 self.merges.unfinished.insert(range);
                 self.back_up(range);
             }
+            one.settled.handle_reply(reply.settled_count);
             one.unmerged_count += u64::from(reply.unmerged_count);
             (one.number, one.sends_at, one.wait_ms) = (one.number + 1, now, MERGE_RESEND_MS);
             self.merges.has_restarted |= reply.step == Step::Restart;
@@ -265,6 +296,9 @@ impl Replication {
                 Step::Next => one.request = Vec::new(),
                 Step::Repeat => {}
                 Step::Restart => {
+                    if subject == Subject::LateCopy && !matches!(one.stage, Stage::End) {
+                        self.merges.interrupted.insert(range, one.interrupt());
+                    }
                     (one.stage, one.request, one.sends_at) =
                         (Stage::Paused, Vec::new(), now.plus_ms(MERGE_RESEND_MS_MAX));
                 }
