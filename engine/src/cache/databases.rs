@@ -1,7 +1,7 @@
 //! Multiple databases: flushing or swapping one takes a single step, whatever its size.
 
 use crate::cache::Cache;
-use crate::key::{Database, Key};
+use crate::key::Database;
 use crate::limits::{ADVANCE_WORK_MAX, DATABASES_COUNT_MAX};
 
 impl Cache {
@@ -29,22 +29,22 @@ impl Cache {
         };
     }
 
-    /// Allocates the table for the first key of a database; false if there is no room. Writes with a claim always get it,
-    /// since they must not fail halfway.
-    pub(super) fn open_database(&mut self, key: &Key<'_>) -> bool {
-        self.index.add_database(key.range());
+    /// Allocates a range of another database than the first, for its first key; false if there is no room. Writes with
+    /// a claim always get it, since they must not fail halfway.
+    pub(super) fn open_range(&mut self, range: u16) -> bool {
+        self.index.add_range(range);
         self.fit_budget();
         self.refill_reserve();
         let fits = !self.slab.is_over() || self.can_restore_reserve() || self.has_claim();
         if !fits {
-            self.index.remove_database(key.database());
+            self.index.remove_range(range);
             self.count_pages();
         }
         fits
     }
 
-    /// Swaps the items of two databases. O(databases), plus the cost of a lower limit, since one of them may need its
-    /// ranges allocated.
+    /// Swaps the items of two databases. O(databases). With the first it is O(ranges), plus the cost of a lower limit,
+    /// since the other one may need more ranges.
     pub fn swap_databases(&mut self, one: Database, two: Database) {
         self.swap_databases_and(one, two, |_| {});
     }
@@ -57,7 +57,7 @@ impl Cache {
         follow: impl FnOnce(&mut Self),
     ) {
         self.index.swap(one, two, self.wheel.count());
-        // The first database always has ranges, so each empty one that is swapped with it would keep some.
+        // Otherwise an empty database would keep some memory from each swap with the first.
         for (first, other) in [(one, two), (two, one)] {
             if first == Database::FIRST && other != first && self.database_len(other) == 0 {
                 self.index.remove_database(other);

@@ -300,7 +300,7 @@ impl Cache {
             self.free_item(handle, self.slab.meta(handle));
             return Err(StoreError::DatabaseClosed);
         }
-        if self.index.lacks_database(range) {
+        if self.index.lacks_range(range) {
             return self.enter_full_index(key, handle);
         }
         let entered = self
@@ -318,7 +318,7 @@ impl Cache {
         let (range, hash) = (key.range(), key.hash());
         self.pin_item(handle);
         let mut entered = Err(Full);
-        if !self.index.lacks_database(range) || self.open_database(key) {
+        if !self.index.lacks_range(range) || self.open_range(range) {
             loop {
                 entered = self
                     .index

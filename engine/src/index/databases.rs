@@ -1,10 +1,13 @@
 //! The ranges of all databases.
 //!
 //! The first database's ranges are stored separately, so other databases don't slow their lookup. Another database gets
-//! its ranges with its first entry. An item does not record its database: a lookup by handle searches all of them,
+//! each range with its first entry. An item does not record its database: a lookup by handle searches all of them,
 //! which costs nothing if there is only one.
 
+use std::ops::Range;
+
 use super::range::RangeIndex;
+use super::sparse::SparseRanges;
 use crate::key::Database;
 
 pub(super) struct Databases {
@@ -12,14 +15,14 @@ pub(super) struct Databases {
     others: Vec<Other>,
     /// Bytes of all ranges, whatever is in them.
     heap_bytes: usize,
-    /// Stands for the ranges of databases without entries.
+    /// Stands for the ranges that a database lacks.
     none: RangeIndex,
 }
 
 /// A database other than the first.
 struct Other {
     database: Database,
-    ranges: Box<[RangeIndex]>,
+    ranges: SparseRanges,
     counts: Counts,
 }
 
@@ -32,7 +35,8 @@ pub(super) struct Counts {
 
 impl Databases {
     pub(super) fn new(ranges_count: u16) -> Self {
-        let first = new_ranges(ranges_count.into());
+        let first = std::iter::repeat_with(RangeIndex::default);
+        let first: Box<[_]> = first.take(ranges_count.into()).collect();
         Self {
             heap_bytes: size_of_val(&*first),
             first,
@@ -55,12 +59,20 @@ impl Databases {
 
     #[cold]
     fn range_of_other(&self, number: u16) -> &RangeIndex {
-        let (database, range) = Database::of_range(number);
-        let ranges = self.ranges_of(database);
-        ranges.get(usize::from(range)).unwrap_or(&self.none)
+        self.existing(number).unwrap_or(&self.none)
     }
 
-    /// The range with this number, created if its database has had no entry.
+    /// A range of a database other than the first, if it has been added.
+    fn existing(&self, number: u16) -> Option<&RangeIndex> {
+        let (database, range) = Database::of_range(number);
+        self.other(database)?.ranges.get(range)
+    }
+
+    fn other(&self, database: Database) -> Option<&Other> {
+        self.others.iter().find(|other| other.database == database)
+    }
+
+    /// The range with this number, which is added if missing.
     #[inline]
     pub(super) fn range_mut(&mut self, number: u16) -> &mut RangeIndex {
         if usize::from(number) < self.first.len() {
@@ -74,7 +86,9 @@ impl Databases {
     fn range_of_other_mut(&mut self, number: u16) -> &mut RangeIndex {
         let (database, range) = Database::of_range(number);
         let place = self.place_of(database);
-        &mut self.others[place].ranges[usize::from(range)]
+        let (range, is_new) = self.others[place].ranges.get_or_add(range);
+        self.heap_bytes += usize::from(is_new) * size_of::<RangeIndex>();
+        range
     }
 
     /// A database's index in `others`, to which it is added if missing.
@@ -82,8 +96,8 @@ impl Databases {
         let mut others = self.others.iter();
         let place = others.position(|other| other.database == database);
         place.unwrap_or_else(|| {
-            let ranges = new_ranges(self.first.len());
-            self.heap_bytes += size_of_val(&*ranges);
+            let ranges = SparseRanges::new(self.first.len());
+            self.heap_bytes += ranges.heap_bytes();
             self.others.push(Other {
                 database,
                 ranges,
@@ -93,33 +107,28 @@ impl Databases {
         })
     }
 
-    /// Whether the database of this range has yet to get its ranges.
+    /// Whether this range has yet to be added.
     #[inline]
     pub(super) fn lacks(&self, number: u16) -> bool {
-        usize::from(number) >= self.first.len()
-            && self.ranges_of(Database::of_range(number).0).is_empty()
+        usize::from(number) >= self.first.len() && self.existing(number).is_none()
     }
 
-    /// All ranges of a database; none if it has had no entry.
-    pub(super) fn ranges_of(&self, database: Database) -> &[RangeIndex] {
-        match database {
-            Database::FIRST => &self.first,
-            _ => self
-                .others
-                .iter()
-                .find(|other| other.database == database)
-                .map_or(&[], |other| &other.ranges),
-        }
+    /// Those of some ranges that exist; none if the database has had no entry.
+    pub(super) fn clamp(&self, database: Database, part: Range<usize>) -> Range<u16> {
+        let exists = database == Database::FIRST || self.other(database).is_some();
+        let count = if exists { self.first.len() } else { 0 };
+        let clamp = |range: usize| u16::try_from(range.min(count)).expect("at most 2,048 ranges");
+        clamp(part.start)..clamp(part.end)
     }
 
     /// Every range with its number.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u16, &RangeIndex)> {
-        let others = self.others.iter();
-        let others = others.map(|other| (other.database, &other.ranges));
-        let all = std::iter::once((Database::FIRST, &self.first)).chain(others);
-        all.flat_map(|(database, ranges)| {
-            let numbered = (0..).zip(ranges);
-            numbered.map(move |(range, index)| (database.range(range), index))
+        let others = self.others.iter().map(|other| other.database);
+        let all = std::iter::once(Database::FIRST).chain(others);
+        all.flat_map(move |database| {
+            let ranges = self.clamp(database, 0..usize::MAX);
+            let numbers = ranges.map(move |range| database.range(range));
+            numbers.map(move |number| (number, self.range(number)))
         })
     }
 
@@ -130,7 +139,7 @@ impl Databases {
             return range;
         }
         let mut others = self.others.iter();
-        let found = others.find(|other| is_it(&other.ranges[usize::from(range)]));
+        let found = others.find(|other| other.ranges.get(range).is_some_and(&is_it));
         let found = found.expect("an entry is in one of the databases");
         found.database.range(range)
     }
@@ -164,11 +173,7 @@ impl Databases {
                         .map(|other| which(other.counts))
                         .sum::<usize>()
             }
-            _ => self
-                .others
-                .iter()
-                .find(|other| other.database == database)
-                .map_or(0, |other| which(other.counts)),
+            _ => self.other(database).map_or(0, |other| which(other.counts)),
         }
     }
 
@@ -194,26 +199,41 @@ impl Databases {
         let named = if one == Database::FIRST { two } else { one };
         let place = self.place_of(named);
         let other = &mut self.others[place];
-        std::mem::swap(&mut self.first, &mut other.ranges);
+        other.ranges.swap(&mut self.first);
         other.counts = in_first;
+        self.count_bytes();
     }
 
-    /// Removes an empty database, unless it is the first.
-    pub(super) fn remove(&mut self, database: Database) {
+    /// Removes an empty database, unless it is the first. Returns the bytes of its ranges' directories.
+    pub(super) fn remove(&mut self, database: Database) -> usize {
+        let bytes = self.other(database).map_or(0, |other| {
+            other.ranges.iter().map(RangeIndex::heap_bytes).sum()
+        });
         self.others.retain(|other| other.database != database);
-        self.heap_bytes = (1 + self.others.len()) * size_of_val(&*self.first);
+        self.count_bytes();
+        bytes
+    }
+
+    /// Removes a range that was just added, and its database if that has no other.
+    pub(super) fn remove_range(&mut self, number: u16) {
+        let (database, range) = Database::of_range(number);
+        let place = self.place_of(database);
+        self.others[place].ranges.remove(range);
+        if self.others[place].ranges.iter().next().is_none() {
+            self.others.remove(place);
+        }
+        self.count_bytes();
     }
 
     /// Forgets all entries.
     pub(super) fn clear(&mut self) {
         self.first.fill_with(RangeIndex::default);
         self.others.clear();
-        self.heap_bytes = size_of_val(&*self.first);
+        self.count_bytes();
     }
-}
 
-fn new_ranges(count: usize) -> Box<[RangeIndex]> {
-    std::iter::repeat_with(RangeIndex::default)
-        .take(count)
-        .collect()
+    fn count_bytes(&mut self) {
+        let others = self.others.iter().map(|other| other.ranges.heap_bytes());
+        self.heap_bytes = size_of_val(&*self.first) + others.sum::<usize>();
+    }
 }

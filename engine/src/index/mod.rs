@@ -17,6 +17,7 @@ mod cursor;
 mod databases;
 mod pool;
 mod range;
+mod sparse;
 mod table;
 
 use self::databases::Counts;
@@ -288,7 +289,8 @@ impl Index {
         self.directories_bytes = 0;
     }
 
-    /// Gives each of two databases what the other had; `deadlines_count` is of all. O(databases).
+    /// Gives each of two databases what the other had; `deadlines_count` is of all. O(databases), and O(ranges) with the
+    /// first.
     pub(crate) fn swap(&mut self, one: Database, two: Database, deadlines_count: usize) {
         self.databases.swap(
             one,
@@ -303,20 +305,23 @@ impl Index {
     /// Forgets a database that has no entry any more.
     pub(crate) fn remove_database(&mut self, database: Database) {
         debug_assert_eq!(self.database_len(database), 0);
-        let ranges = self.databases.ranges_of(database).iter();
-        self.directories_bytes -= ranges.map(RangeIndex::heap_bytes).sum::<usize>();
-        self.databases.remove(database);
+        self.directories_bytes -= self.databases.remove(database);
     }
 
-    /// Whether the database of this range has no table of ranges yet.
+    /// Whether the first entry of this range needs memory for the range itself.
     #[inline]
-    pub(crate) fn lacks_database(&self, range: u16) -> bool {
+    pub(crate) fn lacks_range(&self, range: u16) -> bool {
         self.databases.lacks(range)
     }
 
-    /// Allocates that table.
-    pub(crate) fn add_database(&mut self, range: u16) {
+    /// Allocates that memory.
+    pub(crate) fn add_range(&mut self, range: u16) {
         self.databases.range_mut(range);
+    }
+
+    /// Undoes `add_range`.
+    pub(crate) fn remove_range(&mut self, range: u16) {
+        self.databases.remove_range(range);
     }
 
     /// Counts an item with a deadline that came to a range, or left it.
@@ -349,9 +354,8 @@ impl Index {
         items: &impl Items,
         visit: &mut dyn FnMut(Handle),
     ) -> u64 {
-        let ranges = self.databases.ranges_of(database);
-        let part = (cursor, part.start..part.end.min(ranges.len()));
-        visit_ranges(ranges, slab, part, count, false, items, visit)
+        let ranges = (&self.databases, database);
+        visit_ranges(ranges, slab, (cursor, part), count, false, items, visit)
     }
 
     /// Like `scan`, but a call continues to the end of a table, so no entry
@@ -365,9 +369,8 @@ impl Index {
         items: &impl Items,
         visit: &mut dyn FnMut(Handle),
     ) -> u64 {
-        let ranges = self.databases.ranges_of(database);
-        let part = (cursor, part.start..part.end.min(ranges.len()));
-        visit_ranges(ranges, slab, part, count, true, items, visit)
+        let ranges = (&self.databases, database);
+        visit_ranges(ranges, slab, (cursor, part), count, true, items, visit)
     }
 
     /// An entry of some ranges chosen by `random` for which `is_wanted` holds. Its work is bounded, so it may
@@ -379,23 +382,28 @@ impl Index {
         random: u64,
         mut is_wanted: impl FnMut(Handle) -> bool,
     ) -> Option<Handle> {
-        let ranges = self.databases.ranges_of(database).get(part)?;
-        if self.entries_count == 0 {
+        let part = self.databases.clamp(database, part);
+        if self.entries_count == 0 || part.is_empty() {
             return None;
         }
+        let range_of = |range| self.databases.range(database.range(range));
+        let pick = |random| {
+            let picked = part.clone().nth(scaled(random, part.len()));
+            picked.expect("it is below their number")
+        };
         let mut state = random;
         for _ in 0..RANDOM_PROBES_MAX {
             state = mix(state);
-            let range = &ranges[scaled(state, ranges.len())];
+            let range = range_of(pick(state));
             state = mix(state);
             let found = range.random(slab, state);
             if let Some(handle) = found.filter(|&handle| is_wanted(handle)) {
                 return Some(handle);
             }
         }
-        let start = scaled(mix(state), ranges.len());
-        let (before, after) = ranges.split_at(start);
-        let tables = after.iter().chain(before).flat_map(RangeIndex::tables);
+        let start = pick(mix(state));
+        let ranges = (start..part.end).chain(part.start..start);
+        let tables = ranges.map(range_of).flat_map(RangeIndex::tables);
         let tables = tables.take(RANDOM_TABLES_MAX);
         let mut walked = tables.flat_map(|table| table.iter(slab));
         walked.find(|&handle| is_wanted(handle))
@@ -424,9 +432,9 @@ impl Index {
     }
 }
 
-/// Visits the buckets of a part of `ranges`, from a cursor on until there were enough. `by_tables`: it stops only at a table's start.
+/// Visits the buckets of a part of a database, from a cursor on until there were enough. `by_tables`: it stops only at a table's start.
 fn visit_ranges(
-    ranges: &[RangeIndex],
+    (databases, database): (&Databases, Database),
     slab: &Slab,
     (cursor, part): (u64, Range<usize>),
     count: usize,
@@ -434,17 +442,18 @@ fn visit_ranges(
     items: &impl Items,
     visit: &mut dyn FnMut(Handle),
 ) -> u64 {
+    let part = databases.clamp(database, part);
     let mut cursor = match cursor {
-        0 => Cursor::start_of(u16::try_from(part.start).expect("at most 2,048 ranges")),
+        0 => Cursor::start_of(part.start),
         cursor => Cursor::decode(cursor),
     };
     let (mut seen, mut buckets) = (0, 0);
-    while part.contains(&usize::from(cursor.range)) {
+    while part.contains(&cursor.range) {
         let is_enough = seen >= count.max(1) || buckets >= SCAN_BUCKETS_MAX + count;
         if is_enough && (!by_tables || cursor.is_at_table()) {
             return cursor.encode();
         }
-        let range = &ranges[usize::from(cursor.range)];
+        let range = databases.range(database.range(cursor.range));
         let whole_max = if by_tables {
             usize::MAX
         } else {
@@ -639,7 +648,7 @@ mod tests {
         let mut alone = Alone::new(900, 100);
         (0..30_000).for_each(|number| alone.insert(number));
         let pages_of = |alone: &Alone| -> Vec<u32> {
-            let ranges = alone.index.databases.ranges_of(FIRST).iter();
+            let ranges = alone.index.databases.iter().map(|(_, range)| range);
             let tables = ranges.flat_map(RangeIndex::tables);
             tables.map(|table| table.start().page()).collect()
         };

@@ -42,6 +42,11 @@ impl RangeIndex {
         self.entries_count as usize
     }
 
+    /// Whether it is as good as new.
+    pub(super) fn is_blank(&self) -> bool {
+        self.entries_count == 0 && self.tables_added == 0
+    }
+
     /// Counts an entry that came.
     pub(super) fn count_added(&mut self) {
         self.entries_count += 1;

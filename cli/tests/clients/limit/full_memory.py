@@ -76,6 +76,16 @@ def swaps_with_empty_databases_stay_within_the_limit(context):
 
 
 @check(timeout=60, shards=(4,), dispatch=("borrow",), only="fulmar")
+def moves_to_new_databases_stay_within_the_limit(context):
+    with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        fill(link, 40 << 20)
+        moves = [("MOVE", f"fill:0:{n}", 1 + n % 15) for n in range(300)]
+        require(1 in pipeline(link, moves), "no key has moved")
+        link.ok("DEBUG", "SLEEP", 0.2)
+        wait_until(lambda: used_memory(link) <= 32 << 20, 2, "the memory is within the limit")
+
+
+@check(timeout=60, shards=(4,), dispatch=("borrow",), only="fulmar")
 def new_long_values_displace_old_short_ones(context):
     """In whichever shard they are. A script takes nothing from the keys, and can walk all of them."""
     with context.serve(max_memory="256MiB") as server, Connection(server.port, timeout=30) as link:

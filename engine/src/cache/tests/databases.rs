@@ -272,28 +272,77 @@ fn a_database_takes_memory_from_its_first_item_until_it_is_flushed() {
     assert!(cache.side_bytes() < side_bytes + ranges_bytes);
 }
 
+/// A cache with as many ranges as a server has, of which the keys of `spread_key` use all.
+fn cache_of_all_ranges(eviction: Eviction) -> Cache {
+    let mut config = Config::new(8 << 20, HASHER);
+    (config.databases_count, config.ranges_count) = (16, 2_048);
+    (config.range_of, config.eviction) = (spread_range_of, eviction);
+    Cache::new(config).expect("enough memory")
+}
+
+fn spread_range_of(bytes: &[u8]) -> u16 {
+    u16::from_le_bytes([bytes[0], bytes[1]]) % 2_048
+}
+
+fn spread_key(database: u8, bytes: &[u8]) -> Key<'_> {
+    Key::new(bytes, spread_range_of(bytes), HASHER.hash(bytes)).in_database(Database(database))
+}
+
 #[test]
-fn a_full_cache_evicts_or_refuses_for_the_table_of_a_new_database() {
-    for (eviction, expected) in [
-        (Eviction::Lru, Ok(())),
-        (Eviction::Never, Err(StoreError::OutOfMemory)),
-    ] {
-        let mut config = Config::new(8 << 20, HASHER);
-        (config.databases_count, config.ranges_count) = (16, 2_048);
-        (config.range_of, config.eviction) = (range_of, eviction);
-        let (mut cache, now) = (Cache::new(config).expect("enough memory"), Time(0));
-        // Its page has room for the later keys.
-        assert_eq!(cache.set(&key_in(0, b"small"), b"x", NEVER, now), Ok(()));
-        for name in (0..3_000_u16).map(u16::to_le_bytes) {
-            _ = cache.set(&key_in(0, &name), &[7; 3_000], NEVER, now);
+fn a_database_takes_memory_only_for_the_ranges_that_it_uses() {
+    let (mut cache, now) = (cache_of_all_ranges(Eviction::Lru), Time(0));
+    let side_bytes = cache.side_bytes();
+    let names = |database: u8| {
+        let numbers = (0..40).map(move |number| number * 331 + u16::from(database));
+        numbers.map(u16::to_le_bytes)
+    };
+    for database in 0..4 {
+        for name in names(database) {
+            let stored = cache.set(&spread_key(database, &name), b"x", NEVER, now);
+            assert_eq!(stored, Ok(()));
         }
+    }
+    let mut origins = [0, 1, 2, 3, 4];
+    for (one, two) in [(0, 1), (2, 3), (4, 0), (0, 2), (1, 0)] {
+        cache.swap_databases(Database(one), Database(two));
+        origins.swap(one.into(), two.into());
+        for (database, origin) in (0..).zip(origins) {
+            for name in names(origin) {
+                let found = cache.peek(&spread_key(database, &name), now);
+                assert_eq!(found.is_some(), origin < 4);
+            }
+        }
+        assert!(cache.side_bytes() < side_bytes + (16 << 10));
+        cache.check_integrity();
+    }
+}
+
+#[test]
+fn a_full_cache_evicts_or_refuses_for_the_ranges_of_other_databases() {
+    for eviction in [Eviction::Lru, Eviction::Never] {
+        let (mut cache, now) = (cache_of_all_ranges(eviction), Time(0));
+        // They leave gaps for the later keys.
+        let small = || (0..30_000_u16).map(u16::to_le_bytes);
+        for name in small() {
+            assert_eq!(cache.set(&spread_key(0, &name), b"x", NEVER, now), Ok(()));
+        }
+        for name in (30_000..33_000_u16).map(u16::to_le_bytes) {
+            _ = cache.set(&spread_key(0, &name), &[7; 3_000], NEVER, now);
+        }
+        for name in small().step_by(3) {
+            cache.delete(&spread_key(0, &name), now);
+        }
+        let mut last = Ok(());
         for database in 1..16 {
-            assert_eq!(
-                cache.set(&key_in(database, b"small"), b"x", NEVER, now),
-                expected
-            );
+            for name in small().take(2_048) {
+                last = cache.set(&spread_key(database, &name), b"x", NEVER, now);
+                assert!(last.is_ok() || eviction == Eviction::Never);
+            }
             while cache.advance(now, ADVANCE_WORK_MAX) {}
             assert!(!cache.is_above_limit());
+        }
+        if eviction == Eviction::Never {
+            assert_eq!(last, Err(StoreError::OutOfMemory));
         }
         cache.check_integrity();
     }
