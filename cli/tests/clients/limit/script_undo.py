@@ -79,6 +79,29 @@ def a_replica_follows_an_undo(context):
         fail_after_writes(link, tag, random.Random(context.seed), compare)
 
 
+def fail_after_swaps(link):
+    """Each database has a list of the same name, and the script pops from them between its swaps."""
+    for index in (2, 1, 0):
+        pipeline(link, [("SELECT", index), ("RPUSH", "jobs", *(f"{index}{job}" for job in "abc"))])
+    writes = "LPOP jobs; SWAPDB 0 1; LPOP jobs; SET new 1; SWAPDB 2 0; DEL jobs; SWAPDB 1 5; SELECT 5; LPOP jobs"
+    reply = link.call("EVAL", FAILING, 0, *(word for one in commands_of(writes, "") for word in (len(one), *one)))
+    require("not enough memory" in reply, f"it fails: {reply}")
+
+
+def require_unswapped(link):
+    for index in range(6):
+        jobs = [f"{index}{job}".encode() for job in "abc" if index < 3]
+        found = pipeline(link, [("SELECT", index), ("LRANGE", "jobs", 0, -1), ("EXISTS", "new")])
+        require(found[1:] == [jobs, 0], f"database {index} has {found[1:]}")
+
+
+@check(timeout=60, **ONCE)
+def swaps_are_undone(context):
+    with context.serve() as server, Connection(server.port) as link:
+        fail_after_swaps(link)
+        require_unswapped(link)
+
+
 @check(timeout=60, **ONCE)
 def a_job_stays_if_a_later_read_is_refused(context):
     script = "local job = redis.call('lpop', KEYS[1]) return {job, redis.call('lrange', KEYS[2], 0, -1)}"

@@ -300,7 +300,7 @@ impl Shard {
 
     pub(crate) fn swap_databases(&mut self, [one, two]: [Database; 2], now: Now) {
         if one != two {
-            self.undo_log.give_up();
+            self.undo_log.save_swap([one, two]);
             self.changes_count += 1;
             self.swaps_count = self.swaps_count.wrapping_add(1);
             if let Some(replica) = &mut self.replica {

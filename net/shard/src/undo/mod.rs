@@ -5,13 +5,15 @@
 //! ```text
 //! key | the inverse of each edit | the whole value, when that was replaced or deleted
 //! ```
-//! Once the whole value is saved, further writes to the key add nothing.
+//! Once the whole value is saved, further writes to the key add nothing. A record names the database in which its key was
+//! before all swaps, since these are undone first.
 
 mod restore;
 
 use std::ops::Range;
 
 use fulmar_engine::flash::{Location, Pin};
+use fulmar_engine::limits::DATABASES_COUNT_MAX;
 use fulmar_engine::{
     Attributes, Cache, Collection, CollectionType, Compressed, Database, Direction, Expiry, Item,
     Key, Text, Time,
@@ -35,6 +37,8 @@ pub struct UndoLog {
     records: Vec<Record>,
     /// Indices of `records`.
     by_key: HashTable<usize>,
+    /// For each database, the one that had its keys at first. Empty until a swap.
+    origins: Vec<Database>,
     bytes_count: usize,
     bytes_max: usize,
     /// The number of records and of bytes when the log was last opened.
@@ -115,6 +119,7 @@ impl UndoLog {
         }
         self.records.clear();
         self.by_key.clear();
+        self.origins.clear();
         self.bytes_count = 0;
     }
 
@@ -128,12 +133,32 @@ impl UndoLog {
         self.is_open
     }
 
-    /// For a write to all keys, which can't be undone.
+    /// For a flush, which can't be undone.
     pub(crate) fn give_up(&mut self) {
         self.recorded = Recorded {
             has_overflowed: true,
             overlaps: true,
         };
+    }
+
+    /// Notes that two databases are about to be swapped.
+    pub(crate) fn save_swap(&mut self, [one, two]: [Database; 2]) {
+        if !self.is_open {
+            return;
+        }
+        if self.origins.is_empty() {
+            self.origins.extend((0..DATABASES_COUNT_MAX).map(Database));
+            self.bytes_count += size_of_val(&*self.origins);
+        }
+        self.origins.swap(one.0.into(), two.0.into());
+    }
+
+    fn origin_of(&self, key: &Key<'_>) -> Database {
+        let database = key.database();
+        *self
+            .origins
+            .get(usize::from(database.0))
+            .unwrap_or(&database)
     }
 
     // --- keys ---
@@ -187,9 +212,9 @@ impl UndoLog {
     /// Makes a key's record the current one. Returns its item if more of it has to be saved.
     #[cold]
     fn select<'c>(&mut self, cache: &'c Cache, key: &Key<'_>, now: Time) -> Option<Item<'c>> {
-        let is_it = |one: &Record| {
-            one.database == key.database() && one.bytes[..one.key_len] == *key.bytes()
-        };
+        let database = self.origin_of(key);
+        let is_it =
+            |one: &Record| one.database == database && one.bytes[..one.key_len] == *key.bytes();
         let found = self
             .by_key
             .find(key.hash(), |&index| is_it(&self.records[index]))
@@ -216,7 +241,7 @@ impl UndoLog {
         self.bytes_count += size_of::<Record>() + bytes.capacity();
         self.records.push(Record {
             hash: key.hash(),
-            database: key.database(),
+            database: self.origin_of(key),
             key_len,
             bytes,
             expiry,

@@ -1,11 +1,11 @@
 //! Puts back what the undo log has saved. These are ordinary writes, so replicas, snapshots and waiters follow them.
 
-use fulmar_engine::{Attributes, Key};
+use fulmar_engine::{Attributes, Database, Key};
 use fulmar_protocol::CommandError;
 
 use super::{Edits, Record, Whole};
 use crate::keyspace::expiry_of;
-use crate::{Content, Entry, KeyEvent, Now, Shard, Writes};
+use crate::{Change, Content, Entry, KeyEvent, Now, Shard, Writes};
 
 const EVENT: Option<KeyEvent> = Some(KeyEvent::Restore);
 /// Short elements take up to this many times more memory in a tree than in the log.
@@ -25,11 +25,28 @@ impl Shard {
             (self.budget.clone()).and_then(|budget| budget.claim(Writes::Moving(bytes), self));
         self.begin_command(now);
         let exceeded = self.cache.exceed_maximums(true);
+        self.swap_back(log.origins, now);
         for record in log.records.into_iter().rev() {
             result = self.restore(record, now).and(result);
         }
         self.cache.exceed_maximums(exceeded);
         result
+    }
+
+    /// All shards have the same `origins`, so they make the same swaps.
+    fn swap_back(&mut self, mut origins: Vec<Database>, now: Now) {
+        if origins.is_empty() {
+            return;
+        }
+        for database in (0..).map(Database).take(origins.len()) {
+            let place = usize::from(database.0);
+            while origins[place] != database {
+                let origin = origins[place];
+                self.swap_databases([database, origin], now);
+                origins.swap(place, origin.0.into());
+            }
+        }
+        self.emit(|| Change::AllShards, now);
     }
 
     fn restore(&mut self, record: Record, now: Now) -> Result<(), CommandError> {
