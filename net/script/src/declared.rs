@@ -2,8 +2,9 @@
 //!
 //! The check is cheap, and reads only the text: each `redis.call` must name its command in quotes, and where the
 //! command has keys there must be `KEYS[...]`, or a local variable with that value. All other scripts may use any key.
+//! The same reading tells whether a script can store data.
 
-use fulmar_commands::table::{Scope, find};
+use fulmar_commands::table::{Flags, Scope, find};
 
 use crate::tokens::{Token, tokens};
 
@@ -32,6 +33,45 @@ pub fn declares_all_keys(text: &[u8]) -> bool {
         tokens: &tokens,
     };
     (0..tokens.len()).all(|at| proof.is_harmless(at))
+}
+
+/// Whether a script names a command that may need memory. Unless each of its calls begins with a name in quotes, any
+/// string in its text counts.
+#[must_use]
+pub fn names_storing_command(text: &[u8]) -> bool {
+    let names = called_names(text).unwrap_or_else(|| {
+        let strings = text.split(|&byte| byte == b'"' || byte == b'\'');
+        strings.collect()
+    });
+    let mut specs = names.into_iter().filter_map(find);
+    specs.any(|spec| spec.flags.contains(Flags::DENY_OOM))
+}
+
+/// The names of all commands that a script can call; `None` if they are not certain.
+fn called_names(text: &[u8]) -> Option<Vec<&[u8]>> {
+    let (tokens, mut names) = (tokens(text, TOKENS_MAX)?, Vec::new());
+    for at in 0..tokens.len() {
+        match tokens[at..] {
+            [
+                Token::Word(b"redis"),
+                Token::Sign(b'.'),
+                Token::Word(b"call" | b"pcall"),
+                ref rest @ ..,
+            ] => match *rest {
+                [
+                    Token::Sign(b'('),
+                    Token::Text(name),
+                    Token::Sign(b',' | b')'),
+                    ..,
+                ] => names.push(name),
+                _ => return None,
+            },
+            [Token::Word(b"redis"), Token::Sign(b'.'), ..] => {}
+            [Token::Word(word), ..] if word == b"redis" || OPAQUE.contains(&word) => return None,
+            _ => {}
+        }
+    }
+    Some(names)
 }
 
 struct Proof<'t, 'a> {
@@ -227,7 +267,29 @@ fn depth_change(token: Token<'_>) -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use super::declares_all_keys;
+    use super::{declares_all_keys, names_storing_command};
+
+    #[test]
+    fn a_string_is_no_command_if_all_calls_name_theirs() {
+        for text in [
+            "if redis.call('type', KEYS[1]).ok == 'set' then redis.call('del', KEYS[1]) end",
+            "redis.log(redis.LOG_NOTICE, 'append') return redis.pcall('hdel', KEYS[1], 'copy')",
+            "return redis.call(ARGV[1], KEYS[1])",
+        ] {
+            assert!(!names_storing_command(text.as_bytes()), "{text}");
+        }
+        for text in [
+            "redis.call('del', KEYS[1]) redis.pcall(\"SET\", KEYS[2], 1)",
+            "local name = 'set' redis.call(name, KEYS[1], 1)",
+            "redis.call('del' and 'set', KEYS[1], 1)",
+            "local call = redis.call call('set', KEYS[1], 1)",
+            "local r = redis r.call('set', KEYS[1], 1)",
+            "_G['redis'].call('set', KEYS[1], 1)",
+            "redis.call('set', KEYS[1], [[x]])",
+        ] {
+            assert!(names_storing_command(text.as_bytes()), "{text}");
+        }
+    }
 
     #[test]
     fn plain_scripts_are_proven() {

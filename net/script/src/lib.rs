@@ -32,7 +32,7 @@ mod shebang;
 mod state;
 mod tokens;
 
-pub use declared::declares_all_keys;
+pub use declared::{declares_all_keys, names_storing_command};
 pub use digest::{Digest, DigestMap};
 pub use host::{Host, Script};
 pub use interpreter::Interpreter;

@@ -1,9 +1,9 @@
 //! A running script's part of the memory budget: for its own data, and for what it writes.
 
-use fulmar_commands::table::{CommandSpec, Flags, find};
+use fulmar_commands::table::{CommandSpec, Flags};
 use fulmar_engine::ShareSet;
 use fulmar_protocol::CommandError;
-use fulmar_script::{Digest, Script};
+use fulmar_script::{Digest, Script, names_storing_command};
 use fulmar_shard::{Account, Charge, Claim, Purpose, ShardIndex, ShardSet, Writes};
 
 use super::room::ScriptRoom;
@@ -173,10 +173,4 @@ fn allows_oom(text: &[u8]) -> bool {
     let first_line = text.split(|&byte| byte == b'\n').next().unwrap_or_default();
     let is_library = has(first_line, b"name=");
     text.starts_with(b"#!") && has(if is_library { text } else { first_line }, b"allow-oom")
-}
-
-/// Whether a string in a script's text is the name of a command that may need memory.
-fn names_storing_command(text: &[u8]) -> bool {
-    let mut words = text.split(|&byte| byte == b'"' || byte == b'\'');
-    words.any(|word| find(word).is_some_and(|spec| spec.flags.contains(Flags::DENY_OOM)))
 }
