@@ -1,7 +1,8 @@
 //! The first block of the file, and what the *positions* of records mean. Integers are little-endian.
 //!
 //! ```text
-//! "FULMARFL" | version u32 | id u64 | length of the file u64 | length of the ring u64 | for each region: generation u16, flags u8 | zeros
+//! "FULMARFL" | version u32 | id u64 | length of the file u64 | length of the ring u64 | for each region: generation u16, flags u8
+//!            | former length of the file u64, or 0 | for each of its regions: mark u8 | zeros
 //! position:  1 | generation of its region, 16 bits | offset behind the header, 47 bits
 //! ```
 //! Version 1 ends behind the length of the file. It was a ring, and its positions, whose top bit is 0, count all bytes ever written.
@@ -37,6 +38,11 @@ impl Generation {
     pub(super) fn next(self) -> Self {
         Self(self.0.checked_add(1).unwrap_or(1))
     }
+
+    /// Neither [`Former::EMPTY`] nor [`Former::MIXED`].
+    fn mark(self) -> u8 {
+        2 + (self.0 % 254) as u8
+    }
 }
 
 /// What the file says of a region.
@@ -49,6 +55,36 @@ pub(super) struct RegionEntry {
     pub(super) is_needed: bool,
 }
 
+impl RegionEntry {
+    /// All that fits the header once the file has another size.
+    fn mark(self) -> u8 {
+        match self.generation {
+            _ if !self.is_saved => Former::EMPTY,
+            Generation::MIXED => Former::MIXED,
+            generation => generation.mark(),
+        }
+    }
+}
+
+/// The regions before the last change of size. The new ones overlap them, so only these tell what was overwritten until then.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Former {
+    file_bytes: u64,
+    marks: Vec<u8>,
+}
+
+impl Former {
+    const EMPTY: u8 = 0;
+    const MIXED: u8 = 1;
+
+    fn has(&self, offset: u64, bytes: u64, generation: Option<Generation>) -> bool {
+        Grid::new(self.file_bytes)
+            .pieces(offset, bytes)
+            .map(|(region, _)| self.marks[region])
+            .all(|mark| mark == Self::MIXED || Some(mark) == generation.map(Generation::mark))
+    }
+}
+
 /// What a file says of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
@@ -59,6 +95,7 @@ pub struct Header {
     pub(super) ring_bytes: u64,
     /// The last one is for the surplus.
     pub(super) regions: Vec<RegionEntry>,
+    pub(super) former: Option<Former>,
 }
 
 /// Why a file is not used.
@@ -89,6 +126,7 @@ impl Header {
             file_bytes,
             ring_bytes: grid.bytes,
             regions: vec![empty; grid.count + 1],
+            former: None,
         }
     }
 
@@ -104,6 +142,11 @@ impl Header {
             block.extend(region.generation.0.to_le_bytes());
             block.push(u8::from(region.is_saved) | u8::from(region.is_needed) << 1);
         }
+        if let Some(former) = &self.former {
+            block.extend(former.file_bytes.to_le_bytes());
+            block.extend(&former.marks);
+        }
+        assert!(block.len() <= BLOCK_BYTES, "the most regions fit");
         block.resize(BLOCK_BYTES, 0);
         block
     }
@@ -142,6 +185,11 @@ impl Header {
                 is_needed: flags & 2 != 0,
             };
         }
+        let (&file_bytes, rest) = rest.split_first_chunk()?;
+        if let file_bytes @ Grid::FILE_BYTES_MIN.. = u64::from_le_bytes(file_bytes) {
+            let marks = rest.get(..=Grid::new(file_bytes).count)?.to_vec();
+            header.former = Some(Former { file_bytes, marks });
+        }
         Some(header)
     }
 
@@ -164,17 +212,16 @@ impl Header {
 
     /// Whether a snapshot's record was still there when this was written.
     pub(super) fn has(&self, position: u64, bytes: u64) -> bool {
+        let (offset, own) = (self.offset_in_grid(position), Generation::of(position));
         Grid::new(self.file_bytes)
-            .pieces(self.offset_in_grid(position), bytes)
-            .all(|(region, _)| {
-                let RegionEntry {
-                    generation,
-                    is_saved,
-                    ..
-                } = self.regions[region];
-                is_saved
-                    && (generation == Generation::MIXED
-                        || Some(generation) == Generation::of(position))
+            .pieces(offset, bytes)
+            .map(|(region, _)| self.regions[region])
+            .all(|entry| match entry.generation {
+                _ if !entry.is_saved => false,
+                Generation::MIXED => {
+                    (self.former.as_ref()).is_none_or(|former| former.has(offset, bytes, own))
+                }
+                generation => Some(generation) == own,
             })
     }
 
@@ -190,6 +237,10 @@ impl Header {
     pub(super) fn resized(&self, file_bytes: u64) -> Self {
         let mut resized = Self {
             ring_bytes: self.ring_bytes,
+            former: Some(Former {
+                file_bytes: self.file_bytes,
+                marks: self.regions.iter().map(|entry| entry.mark()).collect(),
+            }),
             ..Self::new(self.id, file_bytes)
         };
         if resized.file_bytes == self.file_bytes {

@@ -171,7 +171,7 @@ impl Log {
         let (regions, revision) = self.change(|space, _| (space.entries(), space.revision));
         save(&Header {
             regions,
-            ..self.header
+            ..self.header.clone()
         })?;
         self.change(|space, _| space.note_synced(revision));
         self.synced_revision.store(revision, Relaxed);

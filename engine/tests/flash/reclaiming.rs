@@ -146,6 +146,21 @@ fn a_start_after_a_crash_knows_what_was_overwritten() {
 }
 
 #[test]
+fn a_second_crash_after_a_change_of_size_brings_back_no_overwritten_record() {
+    for file_bytes in [FILE / 4 * 3, FILE / 4 * 5, 3 * FILE] {
+        let mut rig = filled(percent(70), Eviction::Lru);
+        let stubs = save(&mut rig, percent(70));
+        fill(&mut rig, percent(70)..percent(130), |_| LEN, LATER);
+        let mut rig = restart(rig, file_bytes, &stubs);
+        let count = rig.cache.len();
+        rig.write();
+        let mut rig = restart(rig, file_bytes, &stubs);
+        assert_eq!(rig.cache.len(), count);
+        assert!(kept(&mut rig, 0..percent(70)) > percent(10));
+    }
+}
+
+#[test]
 fn a_file_of_another_size_keeps_its_values() {
     let mut rig = filled(percent(90), Eviction::Lru);
     (0..percent(90))
