@@ -10,13 +10,12 @@ const RETRY_MS: i64 = 500;
 const WORK_PER_HASH: usize = 16;
 
 impl Shard {
-    /// Removes about `work_max` expired fields, if the node takes writes. Returns when there may be more.
-    pub fn expire_fields(&mut self, now: Now, work_max: usize, may_write: bool) -> Option<Time> {
+    /// Removes about `work_max` expired fields. The node must take writes. Returns when there may be more.
+    pub fn expire_fields(&mut self, now: Now, work_max: usize) -> Option<Time> {
         let (mut work, mut bytes) = (0, Vec::new());
         while work < work_max && self.cache.next_field_deadline() <= now.for_fields() {
             if let Some(key) = self.cache.take_due_hash(&mut bytes) {
-                let is_writable = may_write
-                    && !self.cache.is_expiry_paused()
+                let is_writable = !self.cache.is_expiry_paused()
                     && self.can_serve(key.plain_range(), Access::Write);
                 if self.consumers.locks.has_key(key.bytes()) {
                     self.cache
@@ -32,6 +31,15 @@ impl Shard {
         }
         let ms = self.cache.next_field_deadline().unix_ms()? - now.unix_ms;
         Some(Time(now.time.0 + ms.max(0).cast_unsigned()))
+    }
+
+    /// Whether a key has a hash whose fields have all expired.
+    pub(crate) fn has_expired_hash(&self, key: &Key<'_>, now: Now) -> bool {
+        self.cache.next_field_deadline() <= now.for_fields()
+            && (self.cache.peek(key, now.time))
+                .and_then(|item| item.collection())
+                .filter(|all| all.kind() == CollectionType::Hash)
+                .is_some_and(|hash| hash.expired_ranks(now.for_fields()).len() == hash.len())
     }
 
     /// Returns the number of fields. Even with a `count_max` of 0 the hash learns where it has none any more.

@@ -3,6 +3,7 @@
 import os
 import tempfile
 import threading
+import time
 
 from checks import check
 from harness import require, wait_until
@@ -71,6 +72,20 @@ def a_snapshot_with_changes_ends_the_same(context):
     with crashing(context, snapshot_dir=folder, shards=3, serve_while_loading=True) as server, loaded(server.port) as link:
         wait_until(lambda: not is_loading(link), 60, "it has loaded all")
         require_same(want, state(server.port), "read from its end")
+
+
+@check(timeout=60, **ONCE)
+def a_hash_whose_fields_have_expired_is_never_seen(context):
+    """The newest keys come first, and the ballast keeps the server loading."""
+    folder, hashes = tempfile.mkdtemp(), [f"hash:{number}" for number in range(100)]
+    with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
+        add_ballast(link, COUNT)
+        send_all(link, [("HSET", "mixed", "lasting", "v"), *(("HSETEX", key, "PX", 1_500, "FIELDS", 1, "f", "v") for key in ("mixed", *hashes))])
+    time.sleep(1.5)
+    with context.serve(snapshot_dir=folder, serve_while_loading=True) as server, loaded(server.port) as link:
+        while is_loading(link):
+            require(link.ok("EXISTS", *hashes) == 0, "hashes exist without fields")
+        require(link.ok("HKEYS", "mixed") == [b"lasting"] and link.ok("DBSIZE") == COUNT + 1, "other keys are left than expected")
 
 
 @check(timeout=90, **ONCE)

@@ -121,10 +121,11 @@ impl<'n> Dispatcher<'n> {
         }
         let (shard, now) = (tokens.shard(self.own), self.now());
         let may_write = (self.nodes()).is_none_or(|nodes| nodes.shared().serving().executes(true));
-        // A hash that is still being loaded must not change. Its timer stays due for the end of the load.
-        let for_fields = match self.process.snapshots.is_loading() {
-            true => None,
-            false => shard.expire_fields(now, items_max, may_write),
+        let is_loaded = !self.process.snapshots.is_loading() || shard.has_only_final_values();
+        // Otherwise the timers stay due, so that the fields go as soon as their hashes may change.
+        let for_fields = match may_write && is_loaded {
+            true => shard.expire_fields(now, items_max),
+            false => None,
         };
         if shard.advance(now.time, items_max) {
             return Some(now.time);

@@ -520,6 +520,18 @@ fn nodes_are_asked_for_by_their_ids() {
 }
 
 #[test]
+fn fields_that_expired_while_a_node_did_not_serve_go_at_its_next_tick() {
+    let server = only_member(UNIX_MS);
+    let (mut rig, client) = server.open();
+    assert_eq!(rig.ask(client, "HSETEX hash PX 50 FIELDS 1 f v"), ":1\r\n");
+    for serving in [Serving::Outside, Serving::Everything] {
+        shared(&server).lease.set(serving);
+        rig.tick();
+    }
+    assert_eq!(rig.ask(client, "EXISTS hash"), ":0\r\n");
+}
+
+#[test]
 fn keys_of_a_slot_are_counted_and_listed() {
     let server = only_member(UNIX_MS);
     let (mut rig, client) = server.open();

@@ -160,6 +160,13 @@ impl Rig<'_> {
         self.feed(client, b"");
     }
 
+    /// Lets 100 ms pass, and fires the core's timer.
+    pub(super) fn tick(&mut self) {
+        self.server.advance_ms(100);
+        (self.wire.borrow_mut()).complete(Operation::Tick, ConnectionId::NOBODY, 0);
+        self.settle();
+    }
+
     fn settle(&mut self) {
         let is_idle = |_| {
             self.core.turn();

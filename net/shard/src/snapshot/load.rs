@@ -224,6 +224,11 @@ impl Shard {
         self.receipts.forget_until(now.cluster_time());
     }
 
+    /// While it is being loaded: whether no effect can follow for any of its present values.
+    pub fn has_only_final_values(&self) -> bool {
+        self.fit.is_beside_clients && self.fit.edited.is_empty()
+    }
+
     /// Sizes its index for a snapshot that is likely to fit. `is_own` tells whether a range is at home here.
     pub fn expect_items_of(&mut self, contents: &Contents, is_own: impl Fn(Range) -> bool) {
         let outlines = contents
@@ -296,6 +301,15 @@ impl Shard {
                     .is_some(),
                 _ => self.load_one((key, has_deadline), record, now),
             };
+            // An effect could still take a field's TTL away, and only reading backwards tells that none follows.
+            if is_loaded
+                && self.fit.is_beside_clients
+                && !is_edited
+                && self.has_expired_hash(key, now)
+            {
+                self.cache.delete(key, now.time);
+                continue;
+            }
             // An effect outdates the stamp. A later one brings the new stamp.
             if self.replica.is_some() && (stamp.is_some() || record.kind == Kind::Edit) {
                 self.cache.set_stamp(key, *stamp);

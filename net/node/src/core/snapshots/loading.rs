@@ -285,7 +285,7 @@ impl Reader {
             if process.cluster.is_none() && snapshots.early().is_none() {
                 tokens
                     .shard(index)
-                    .expire_fields(dispatcher.now(), usize::MAX, true);
+                    .expire_fields(dispatcher.now(), usize::MAX);
             }
             if tokens.shard(index).cache().may_have_large_tree() {
                 process.note_large_collections();
