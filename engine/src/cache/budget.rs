@@ -57,6 +57,8 @@ pub enum Need {
     Growth,
     /// It would have to evict, and is in a [burst](Cache::is_in_burst).
     Burst,
+    /// It has flash, and is about to ask for one of the next two. That could cost stubs, here or in another cache.
+    SparingStubs,
     /// It has nothing left to evict, and a write would fail.
     LastResort,
     /// The same for a share that can evict all of its items, and so gives the memory back when it is asked to.
@@ -162,7 +164,9 @@ impl Cache {
     /// Raises the limit by what the supply gives; false if that is nothing.
     pub(super) fn grow_limit(&mut self, need: Need) -> bool {
         let step_bytes = (self.config.memory_bytes_max / GROWTH_DIVISOR).max(GROWTH_BYTES_MIN);
-        self.grow_limit_by(step_bytes, need)
+        let is_last = matches!(need, Need::LastResort | Need::Loan);
+        is_last && self.has_flash() && self.grow_limit_by(step_bytes, Need::SparingStubs)
+            || self.grow_limit_by(step_bytes, need)
     }
 
     /// Raises the limit before it is reached, if the supply has plenty, so that pages can be made resident ahead.
@@ -417,7 +421,7 @@ impl Cache {
     pub(super) fn continue_shrinking(&mut self) {
         for _ in 0..EVACUATED_CHUNKS_MAX {
             let is_done = !self.slab.is_over() || self.evacuation.is_some();
-            if is_done || !self.grow_before_evicting() && !self.evacuate_any() {
+            if is_done || !self.grow_before_emptying() && !self.evacuate_any() {
                 return;
             }
         }

@@ -71,6 +71,11 @@ impl Cache {
             }
     }
 
+    /// The same before any page is emptied. That may be one of stubs although a write in progress has other pages.
+    pub(super) fn grow_before_emptying(&mut self) -> bool {
+        self.grow_before_evicting() || self.are_stubs_next() && self.grow_limit(Need::LastResort)
+    }
+
     /// The memory that writes have taken so far.
     pub fn allocated_bytes_ever(&self) -> usize {
         self.bursts.allocated_bytes

@@ -117,7 +117,7 @@ impl Cache {
 
     /// Takes a step towards a free page for a share, whatever the ages of items; false if there is none.
     pub(super) fn find_any_room(&mut self, share: ShareId) -> bool {
-        self.grow_before_evicting()
+        self.grow_before_emptying()
             || self.give_up_page()
             || self.drop_flushed()
             || self.is_divided() && self.empty_page_of(share)

@@ -83,6 +83,20 @@ def each_part_of_a_value_waits_for_the_disk(context):
         require(link.ok("DBSIZE") == 6_400, f"{link.ok('DBSIZE')} keys are left")
 
 
+@check(timeout=60, shards=(4,), dispatch=("borrow",), only="fulmar")
+def a_transaction_beside_values_too_long_for_flash_evicts_no_cold_keys(context):
+    """The long values leave some shard nothing but the cold keys."""
+    long, cold = value(2, 5 << 20), [f"cold:{number}" for number in range(4_000)]
+    with flash_flags(max_memory="64MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
+        for lap in range(12):
+            send_all(link, [("FLUSHALL",), *(("SET", key, NOISE[:1_000]) for key in cold)])
+            for number in range(16):
+                link.ok("SET", f"long:{lap}:{number}", long)
+            tag = f"{{{lap}}}" if lap % 2 else lap
+            send_all(link, [("MULTI",), *(("SET", f"{tag}:{number}", NOISE) for number in range(40)), ("EXEC",)])
+            require((count := link.ok("EXISTS", *cold)) == len(cold), f"lap {lap}: {count} cold keys are left")
+
+
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def an_edit_that_adds_megabytes_waits_for_the_disk(context):
     edits = [("SETRANGE", "long", 12 << 20, "x"), ("SETBIT", "long", 96 << 20, 1), ("BITFIELD", "long", "SET", "u8", f"#{12 << 20}", 1),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Reclaim;
-use crate::cache::{Cache, s3_fifo};
+use crate::cache::{Cache, donor, s3_fifo};
 use crate::flash::Quota;
 use crate::item::Meta;
 use crate::order::{ListId, ListKind, Moment, Queues};
@@ -26,6 +26,20 @@ impl Cache {
             .filter(|&bin| self.lists.pages_to_go(&self.slab, bin) > 0)
             .peekable();
         evictable.peek().is_some() && evictable.all(|bin| self.slab.spares_stubs_of(bin))
+    }
+
+    /// Whether the next page to be emptied would cost stubs that should stay.
+    pub(in crate::cache) fn are_stubs_next(&self) -> bool {
+        self.flash_stats().items > 0
+            && self.evacuation.is_none()
+            && donor::by_preference(&self.lists, &self.slab, self.candidates(None))
+                .next()
+                .is_some_and(|donor| {
+                    let bin = donor.list.bin();
+                    !donor.has_spare
+                        && self.slab.spares_stubs_of(bin)
+                        && !self.awaits_unpinning(bin)
+                })
     }
 
     /// Whether a share's next page may be one with the keys of values on flash.

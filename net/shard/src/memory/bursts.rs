@@ -31,6 +31,21 @@ impl Budget {
         passing_bytes + usize::from(!self.needs_claims()) * BURST_DEBT_BYTES_MAX.min(older_bytes)
     }
 
+    /// The same for a shard with flash that has no values to give up. Those of the others go first, even if it has to borrow until they can.
+    pub(super) fn spare_stubs(&self, place: usize) -> usize {
+        // A debt could take the memory that claims count on.
+        if self.needs_claims() {
+            return 0;
+        }
+        let passing_bytes = self.passing_bytes();
+        let wanted = PAGE_BYTES.cast_signed() - passing_bytes.cast_signed();
+        let may_give = |cache: &Cache| !cache.has_only_stubs() && !cache.awaits_flash();
+        let is_in_use = |other| other != place && self.with(other, &mut (), |_| ()).is_none();
+        let borrows = (self.make_room_among(&may_give, wanted, usize::MAX, &mut ())).is_err()
+            && (0..self.shards_count()).any(is_in_use);
+        passing_bytes + usize::from(borrows) * BURST_DEBT_BYTES_MAX
+    }
+
     /// Whether a share may go a page further above its maximum.
     pub(super) fn help_burst_in(&self, share: ShareId) -> bool {
         // After the maximum was lowered, the share owes more than any burst.
@@ -72,14 +87,21 @@ impl Budget {
         }
     }
 
-    /// Takes a step to make room for the buffers. That can wait for a shard that is in use, rather than cost another its new items.
+    /// Takes a step to make room for the buffers. That can wait for a shard that is in use, rather than cost another its new items or its stubs.
     ///
     /// # Errors
     /// There is less.
     pub fn cover_buffers(&self, pages_max: usize) -> Result<(), Shortage> {
         let wanted = -self.loan_bytes().cast_signed();
         let can_wait = self.calm_bytes() > (wanted - self.available()).max(0).unsigned_abs();
-        let may_give = |cache: &Cache| (!can_wait || cache.is_calm()) && !cache.awaits_flash();
+        let has_values = |cache: &mut Cache| !cache.has_only_stubs() && cache.evictable_bytes() > 0;
+        let spares_stubs = (0..self.shards_count())
+            .any(|place| self.with(place, &mut (), has_values) != Some(false));
+        let may_give = |cache: &Cache| {
+            let is_spared = can_wait && !cache.is_calm()
+                || spares_stubs && cache.has_only_stubs() && cache.free_bytes() == 0;
+            !is_spared && !cache.awaits_flash()
+        };
         self.make_room_among(&may_give, wanted, pages_max, &mut ())
     }
 

@@ -187,8 +187,13 @@ impl Budget {
                 .min(lacking().div_ceil(PAGE_BYTES));
             // One long victim frees many pages.
             let empty = |cache: &mut Cache| {
+                let had_only_stubs = cache.has_only_stubs();
                 for _ in 0..pages_count {
-                    if lacking() == 0 || !may_give(cache) {
+                    // With its last value it has lost its rank.
+                    if lacking() == 0
+                        || !may_give(cache)
+                        || cache.has_only_stubs() != had_only_stubs
+                    {
                         break;
                     }
                     if spares(cache)
@@ -290,6 +295,9 @@ impl Supply for ShardSupply {
             Need::Ahead | Need::Growth => return budget.take(bytes_max, floor),
             Need::Burst => {
                 return budget.take(bytes, floor - budget.help_burst(self.place).cast_signed());
+            }
+            Need::SparingStubs => {
+                return budget.take(bytes, floor - budget.spare_stubs(self.place).cast_signed());
             }
             Need::LastResort | Need::Loan | Need::Minimum => {}
         }
