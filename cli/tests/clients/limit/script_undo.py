@@ -160,6 +160,16 @@ def a_large_key_that_was_not_read_stays_as_it_is(context):
 
 
 @check(timeout=60, **ONCE)
+def a_copy_stays_if_its_source_is_gone_for_good(context):
+    with context.serve() as server, Connection(server.port) as link:
+        for copy in (("COPY", "big", "moved"), ("BITOP", "OR", "moved", "big")):
+            pipeline(link, [("FLUSHALL",), ("SET", "other", 1), ("SETRANGE", "big", 900_000, "b")])
+            reply = link.call("EVAL", FAILING, 0, 2, "GET", "other", len(copy), *copy, 2, "DEL", "big")
+            require("not enough memory" in reply, f"it fails: {reply}")
+            require(link.call("STRLEN", "moved") == 900_001, f"the value is lost after {copy}")
+
+
+@check(timeout=60, **ONCE)
 def a_script_that_keeps_nothing_drains_a_full_server(context):
     for script in (
         "while redis.call('lpop', 'jobs') do end",
