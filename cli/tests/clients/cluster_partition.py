@@ -8,6 +8,7 @@ order of these events, the long form also their timing.
 
 import concurrent.futures
 import random
+import signal
 import sys
 import time
 
@@ -16,7 +17,7 @@ from cluster import PROTECTED, Cluster, slot_of
 from cluster_data import is_error, read_all, value_of, write_all
 from cluster_load import Load
 from cluster_network import Network
-from harness import require, wait_until
+from harness import STOP_SECONDS_MAX, require, wait_until
 from resp import encode
 
 WINDOW_MAX = 2.0
@@ -408,6 +409,25 @@ def started_while_cut(context):
         network.heal()
         cluster.wait_ready(10)
         cluster.verify()
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def the_last_two_stop_as_a_partition_heals(context):
+    """Heartbeats get through before the topology does, so the junior does not know yet that it was removed."""
+    network = Network()
+    with Cluster(context, 2, network=network, drain_timeout=60) as cluster:
+        network.partition([0], [1])
+        wait_until(lambda: any(len(node.status()["members"]) == 1 for node in cluster.nodes), 15, "the junior is removed", 0.1)
+        network.block_tcp(0, 1)
+        network.block_tcp(1, 0)
+        # Until the old connection breaks, the senior's kernel would deliver the topology even after its exit.
+        time.sleep(5)
+        for node in cluster.nodes:
+            node.signal(signal.SIGTERM)
+        time.sleep(1)
+        network.heal()
+        codes = [node.server.wait(STOP_SECONDS_MAX) for node in cluster.nodes]
+        require(codes == [0, 0], f"exit codes {codes}")
 
 
 if __name__ == "__main__":

@@ -244,6 +244,19 @@ impl Coordinator {
         requests.is_leaving() && are_all_leaving && !requests.has_lost_successor
     }
 
+    /// Whether a node that is heard lacks a topology of one member, and may have nobody else to learn it from.
+    /// If this node stopped now, that one would wait for it in vain.
+    pub fn is_last_to_know(&self, now: Time) -> bool {
+        let Some([only]) = self.decided.as_deref().map(Topology::members) else {
+            return false;
+        };
+        self.liveness.contacts.iter().any(|(&id, contact)| {
+            (only.id == self.me || only.id == id)
+                && contact.epoch < self.epoch()
+                && self.liveness.is_heard(id, now)
+        })
+    }
+
     /// This node is to give up its ranges even where they have no other copy. It then joins again, and its copies are merged.
     pub fn step_down(&mut self, now: Time) {
         self.requests.step_down_since = Some(now);

@@ -790,6 +790,28 @@ fn a_junior_member_sees_from_the_decision_that_the_cluster_is_stopping() {
 }
 
 #[test]
+fn the_last_two_nodes_wait_for_each_other_to_know_the_topology() {
+    // Node 2 has removed node 1, or itself.
+    for only in [2, 1] {
+        let both = topology_of(5, &[2, 1], copies(2, &[1], &[], 4));
+        let mut coordinator = member_of(both, Minority::Serve);
+        hear(&mut coordinator, 1, START, START);
+        assert!(!coordinator.is_last_to_know(START));
+
+        coordinator.install(Arc::new(topology_of(6, &[only], copies(only, &[], &[], 6))));
+        assert!(coordinator.is_last_to_know(START));
+        assert!(!coordinator.is_last_to_know(START.plus_ms(SILENT_MS + 1)));
+
+        let informed = Envelope {
+            epoch: Epoch(6),
+            ..envelope(1, Message::Heartbeat(heartbeat((START, START), 0)))
+        };
+        coordinator.handle_message(START, informed);
+        assert!(!coordinator.is_last_to_know(START));
+    }
+}
+
+#[test]
 fn a_founder_counts_and_tells_only_nodes_without_a_cluster() {
     let config = Config::new(member(2), Saved::default(), Start::Join { targets: 0 });
     let mut coordinator = Coordinator::new(config, START);

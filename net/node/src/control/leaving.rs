@@ -1,6 +1,6 @@
 //! When a node that is to stop begins to hand over, and when it stops waiting.
 
-use fulmar_cluster::{Member, RANGES_COUNT, Time};
+use fulmar_cluster::{RANGES_COUNT, Time};
 
 use super::Control;
 use crate::cluster::serving::Serving;
@@ -57,15 +57,14 @@ impl Control<'_> {
         {
             self.left_at = Some(now);
         }
-        let is_other = |member: &Member| member.id != self.shared.own;
-        let installed = self.installed.as_ref();
-        let has_others = installed.is_some_and(|one| one.members().iter().any(is_other));
-        let waits_ms = if has_others || self.process.clients.count() > 0 {
+        // Even the only member lingers: a node that it has removed may be about to ask for the topology.
+        let waits_ms = if self.installed.is_some() || self.process.clients.count() > 0 {
             LINGER_MS
         } else {
             0
         };
-        if is_late || self.left_at.is_some_and(|at| now.ms_since(at) >= waits_ms) {
+        let has_lingered = self.left_at.is_some_and(|at| now.ms_since(at) >= waits_ms);
+        if is_late || has_lingered && !self.coordinator.is_last_to_know(now) {
             tracing::info!("stopping");
             self.process.stop();
         }
