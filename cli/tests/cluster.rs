@@ -159,6 +159,7 @@ fn operators_see_and_steer_a_cluster() {
     second.wait_until(|node| node.status().is_some_and(|s| s["moves"]["paused"] == true));
     let (code, said) = operate(second.port, &["adopt"]);
     assert_eq!(code, 3, "{said}");
+    assert!(said.contains("still has a quorum"), "{said}");
 
     let (code, said) = operate(second.port, &["drain"]);
     assert_eq!(code, 0, "{said}");

@@ -310,7 +310,9 @@ pub enum CommandError {
     #[error("ERR Invalid range")]
     InvalidRange,
     /// CLUSTER ADOPT.
-    #[error("ERR no branch was founded here, so there is none to adopt")]
+    #[error(
+        "ERR this node does not lead a minority side of a partition, so it has nothing to adopt"
+    )]
     NoBranch,
     #[error("ERR The specified node is not a master")]
     NotAMaster,
