@@ -152,6 +152,8 @@ fn operators_see_and_steer_a_cluster() {
     let (code, said) = operate(second.port, &["failover"]);
     assert_eq!(code, 3, "there is nothing to take over");
     assert!(said.contains("to a replica"), "{said}");
+    let refuser = format!(":{} refuses", second.port);
+    assert!(said.contains(&refuser), "{said}");
     assert_eq!(count_present(&first), KEYS);
 
     let (code, _) = operate(first_port, &["rebalance", "--cancel", "--no-wait"]);

@@ -106,7 +106,15 @@ pub(super) fn fail_over(mut node: Node, waits: bool) -> Result<Ending, NodeError
     let own = before.node.clone();
     let unknown = || NodeError::Unknown(node.address().to_owned());
     let replica = before.member(&own).ok_or_else(unknown)?.replica_address();
-    node.another(&replica)?.ask::<()>(&["FAILOVER"])?;
+    let answer = node.another(&replica)?.ask::<()>(&["FAILOVER"]);
+    answer.map_err(|error| match error {
+        // The operator knows the node by the address in `--node`.
+        NodeError::Refused { text, .. } => NodeError::Refused {
+            address: node.address().to_owned(),
+            text,
+        },
+        error => error,
+    })?;
     if !waits {
         return Ok(Ending::Well);
     }
