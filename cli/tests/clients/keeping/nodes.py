@@ -240,6 +240,42 @@ def a_pause_counts_toward_the_age_of_a_snapshot(context):
             time.sleep(3)
             paused.resume()
             require(link.reply() == b"OK", "SAVE")
-        paused.kill()
-        with context.serve(snapshot_dir=paused.flags["snapshot_dir"], snapshot_max_age=3) as server, loaded(server.port) as link:
-            require(link.call("GET", key) is None, "the key from before the pause is loaded")
+        require_too_old(context, paused, key)
+
+
+def require_too_old(context, node, key):
+    """Fails if a start after the node's crash would load the key, with a limit of 3 s."""
+    node.kill()
+    with context.serve(snapshot_dir=node.flags["snapshot_dir"], snapshot_max_age=3) as server, loaded(server.port) as link:
+        require(link.call("GET", key) is None, "the outdated key is loaded")
+
+
+@check(timeout=30, **ONCE)
+def refusing_writes_counts_toward_the_age_of_a_snapshot(context):
+    """The node can't know what the other side writes meanwhile."""
+    with Cluster(context, 2, start=False, minority="refuse") as cluster:
+        start_with_snapshots(cluster)
+        senior, junior = senior_first(cluster)
+        key = cluster.key_of(junior)
+        require(junior.call("SET", key, "outdated") == b"OK", "SET")
+        senior.kill()
+        wait_until(junior.provisional, 15, "it misses its quorum")
+        time.sleep(3)
+        require(junior.call("SAVE") == b"OK", "SAVE")
+        require_too_old(context, junior, key)
+
+
+@check(timeout=30, **ONCE)
+def saving_again_does_not_make_loaded_keys_new(context):
+    """The node has restarted, and nobody has brought it up to date."""
+    with Cluster(context, 2, start=False) as cluster:
+        start_with_snapshots(cluster)
+        _, junior = senior_first(cluster)
+        key = cluster.key_of(junior)
+        require(junior.call("SET", key, "outdated") == b"OK", "SET")
+        save_and_cut_power(cluster)
+        time.sleep(3)
+        junior.start()
+        wait_until(lambda: junior.log_lines("topology epoch"), 15, "it has loaded its snapshot")
+        require(junior.call("SAVE") == b"OK", "SAVE")
+        require_too_old(context, junior, key)

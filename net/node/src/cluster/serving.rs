@@ -1,6 +1,6 @@
 //! The control thread's permission to execute commands, which lapses if the process stalls.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU64, Ordering::SeqCst};
 
 use fulmar_cluster::Time;
 use fulmar_cluster::coordinator::timing::PAUSE_MS;
@@ -38,8 +38,8 @@ impl Serving {
 pub(crate) struct ServingLease {
     state: AtomicU8,
     renewed_at: AtomicU64,
-    /// The last renewal that allowed any command; 0 before the first.
-    served_at: AtomicU64,
+    /// When the node's keys were last current; 0 if that is unknown. A snapshot's may be older than the clock.
+    current_at: AtomicI64,
 }
 
 impl ServingLease {
@@ -62,16 +62,25 @@ impl ServingLease {
 
     pub(crate) fn renew(&self, now: Time) {
         self.renewed_at.store(now.0, SeqCst);
-        if self.get().executes(false) {
-            self.served_at.store(now.0, SeqCst);
+    }
+
+    /// Notes that the keys are current, if the node takes writes. After a gap it must also have caught up.
+    pub(crate) fn follow_keys(&self, now: Time, is_catching_up: impl FnOnce() -> bool) {
+        if self.get().executes(true) && (self.outdated_ms(now) == 0 || !is_catching_up()) {
+            self.set_keys_age(now, 0);
         }
     }
 
-    /// For how long the node has served nothing, pauses of its process included. 0 if it has never served.
-    pub(crate) fn unserved_ms(&self, now: Time) -> u64 {
-        let served_at = self.served_at.load(SeqCst);
-        match now.0.saturating_sub(served_at) {
-            ms if served_at > 0 && ms > PAUSE_MS => ms,
+    pub(crate) fn set_keys_age(&self, now: Time, age_ms: u64) {
+        let at = now.0.cast_signed().saturating_sub_unsigned(age_ms);
+        self.current_at.store(at, SeqCst);
+    }
+
+    /// For how long the keys may have missed writes, pauses of the process included.
+    pub(crate) fn outdated_ms(&self, now: Time) -> u64 {
+        let current_at = self.current_at.load(SeqCst);
+        match u64::try_from(now.0.cast_signed().saturating_sub(current_at)) {
+            Ok(ms) if current_at != 0 && ms > PAUSE_MS => ms,
             _ => 0,
         }
     }
@@ -107,23 +116,37 @@ mod tests {
     use super::{PAUSE_MS, Serving, ServingLease, Time};
 
     #[test]
-    fn a_pause_counts_as_unserved_until_the_node_serves_again() {
+    fn keys_age_until_their_node_takes_writes_and_has_caught_up() {
         let lease = ServingLease::default();
-        lease.renew(Time(1_000));
-        assert_eq!(lease.unserved_ms(Time(5_000)), 0);
+        lease.follow_keys(Time(1_000), || false);
+        assert_eq!(lease.outdated_ms(Time(5_000)), 0);
 
         lease.set(Serving::Everything);
-        lease.renew(Time(5_000));
-        assert_eq!(lease.unserved_ms(Time(5_000 + PAUSE_MS)), 0);
-        assert_eq!(lease.unserved_ms(Time(65_000)), 60_000);
+        lease.follow_keys(Time(5_000), || false);
+        assert_eq!(lease.outdated_ms(Time(5_000 + PAUSE_MS)), 0);
+        assert_eq!(lease.outdated_ms(Time(65_000)), 60_000);
 
-        lease.set(Serving::Unconfirmed);
-        lease.renew(Time(65_000));
-        assert_eq!(lease.unserved_ms(Time(66_000)), 61_000);
+        for (serving, is_catching_up) in [
+            (Serving::Unconfirmed, false),
+            (Serving::Reads, false),
+            (Serving::Everything, true),
+        ] {
+            lease.set(serving);
+            lease.follow_keys(Time(65_000), || is_catching_up);
+            assert_eq!(lease.outdated_ms(Time(66_000)), 61_000);
+        }
 
-        lease.set(Serving::Everything);
-        lease.renew(Time(66_000));
-        assert_eq!(lease.unserved_ms(Time(66_000)), 0);
+        lease.follow_keys(Time(66_000), || false);
+        // New copies of a node that was not away have nothing outdated.
+        lease.follow_keys(Time(66_400), || true);
+        assert_eq!(lease.outdated_ms(Time(66_800)), 0);
+    }
+
+    #[test]
+    fn loaded_keys_may_be_older_than_the_clock() {
+        let lease = ServingLease::default();
+        lease.set_keys_age(Time(1_000), 60_000);
+        assert_eq!(lease.outdated_ms(Time(2_000)), 61_000);
     }
 
     #[test]

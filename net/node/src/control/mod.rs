@@ -326,6 +326,7 @@ impl<'n> Control<'n> {
         self.follow_step_downs(now);
         self.publish_state(now);
         self.shared.lease.renew(now);
+        self.shared.lease.follow_keys(now, || self.is_catching_up());
         self.publish_status(now);
         self.count_unmerged(now);
         self.note_members_down();

@@ -39,9 +39,24 @@ impl Control<'_> {
                 // The age of a snapshot from before a crash was judged when it was loaded.
                 current_at: (occasion == Occasion::Stop).then_some((now, age_ms)),
             };
+            if occasion != Occasion::ClusterStop {
+                self.shared.lease.set_keys_age(now, age_ms);
+            }
             self.coordinator
                 .handle_restored(now, ranges, occasion == Occasion::ClusterStop);
         }
+    }
+
+    /// Whether its snapshots should count as old as its oldest copies. Not those of a primary: a snapshot has only one
+    /// age, and no other may have the primary's writes.
+    pub(super) fn is_catching_up(&self) -> bool {
+        let is_primary = |topology: &Topology| {
+            topology
+                .ranges()
+                .any(|(_, copies)| copies.primary == self.shared.own)
+        };
+        (self.has_learners || self.process.merges_count() > 0)
+            && !self.installed.as_deref().is_some_and(is_primary)
     }
 
     /// To be called before a topology is installed.

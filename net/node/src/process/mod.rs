@@ -332,14 +332,14 @@ impl Process {
         }
     }
 
-    /// The last Unix time in milliseconds at which its keys were current. Others may take writes while a node serves nothing.
+    /// The last Unix time in milliseconds at which its keys were current. Others may take writes that a node misses.
     pub(crate) fn current_unix_ms(&self, now: fulmar_shard::Now) -> u64 {
-        let unserved_ms = self
+        let outdated_ms = self
             .cluster
             .as_ref()
-            .map_or(0, |shared| shared.lease.unserved_ms(now.cluster_time()));
+            .map_or(0, |shared| shared.lease.outdated_ms(now.cluster_time()));
         let unix_ms = now.unix_ms.max(0).cast_unsigned();
-        unix_ms.saturating_sub(unserved_ms)
+        unix_ms.saturating_sub(outdated_ms)
     }
 
     /// Notes that all other members stop at the same point of their logs.
