@@ -225,3 +225,15 @@ def a_cluster_stop_waits_for_a_node_that_steps_down(context):
         threading.Timer(0.4, small.resume).start()
         cluster.operator("stop", node=voter, timeout=60)
         equal([node.server.wait(10) for node in cluster.nodes], [0, 0, 0], "exit codes")
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def a_node_that_is_stopped_as_it_steps_down_reports_no_loss(context):
+    with Cluster(context, 3, start=False, layout="whole", eviction="noeviction", minority="refuse", drain_timeout=60) as cluster:
+        large, small, _ = cluster.nodes
+        keys = fail_over_to_small_node(cluster)
+        write(small, [("DEL", *keys[:100])])
+        large.start()
+        wait_until(lambda: small.log_lines("leaves its ranges"), 30, "it steps down", 0.01)
+        small.terminate()
+        equal(large.call("DBSIZE", timeout=30), len(keys) - 100, "keys")

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use fulmar_cluster::datagram::DatagramKind;
+use fulmar_cluster::replication::Unsaved;
 use fulmar_cluster::{NodeId, Time, Topology};
 
 use super::{CHECK_MS, Control};
@@ -116,8 +117,13 @@ impl Control<'_> {
                 .as_ref()
                 .is_some_and(|one| one.member(own).is_some())
             && !self.has_work();
-        let goes_on =
-            (!is_back || self.process.merges_count() > 0) && self.merges_idle_ms(now) < STUCK_MS;
+        let is_merged = is_back && self.process.merges_count() == 0;
+        if is_merged && self.is_leave_due {
+            // The drain that waits for this has counted the ranges as lost when they were given up.
+            self.admin_status.given_up = Unsaved::default();
+            self.shared.admin.publish_status(self.admin_status.clone());
+        }
+        let goes_on = !is_merged && self.merges_idle_ms(now) < STUCK_MS;
         self.step_downs.announced_at = goes_on.then_some(now);
         self.shared
             .is_stepping_down
