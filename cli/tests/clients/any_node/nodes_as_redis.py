@@ -4,6 +4,7 @@ import collections
 import contextlib
 import os
 import re
+import tempfile
 
 import differential
 import random_commands
@@ -111,3 +112,41 @@ def rights_change_inside_multi(context):
                     reply = link.call("EXEC")
                     replies.append([str(one).split()[0] for one in reply[:2] + reply[3:]])
             require(replies[0] == replies[1], f"{change}: want {replies[0]}, got {replies[1]}")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def lost_rights_are_not_used_inside_multi(context):
+    """Each case has the first words of its writes' replies, or None if the transaction is refused."""
+    users = "user default on nopass ~* &* +@all\nuser reader on nopass ~* +@all -incr\nuser writer on nopass ~* +@all -incr\n"
+    cases = [("AUTH reader x; SCRIPT-THERE; SCRIPT-HERE", ["ERR", "ERR"]),
+             ("AUTH reader x; AUTH default x; SCRIPT-THERE", ["1"]),
+             ("ACL SETUSER writer >other; SCRIPT-THERE", ["1"]),
+             ("ACL SETUSER writer -incr; THERE; SCRIPT-HERE", ["NOPERM", "ERR"]),
+             ("ACL SETUSER writer -incr; SCRIPT-THERE", None),
+             ("SCRIPT-THERE; AUTH reader x; SCRIPT-THERE", None),
+             ("AUTH reader x; SCRIPT-HERE; PUSH-THERE", None),
+             ("ACL LOAD; THERE; HERE", ["NOPERM", "NOPERM"]),
+             ("ACL SETUSER writer -incr; ACL SAVE; ACL LOAD; THERE", None),
+             ("AUTH reader x; ACL DELUSER writer; AUTH writer x; THERE", ["NOPERM"]),
+             ("AUTH reader x; CONFIG SET requirepass new; AUTH default old; THERE", None),
+             ("ACL DELUSER writer; THERE", None)]
+    with tempfile.NamedTemporaryFile("w") as file:
+        file.write(users)
+        file.flush()
+        with Cluster(context, 2, aclfile=file.name) as cluster, cluster.nodes[0].connect() as judge:
+            here, there = map(cluster.key_of, cluster.nodes)
+            script = ("EVAL", "return redis.call('incr', KEYS[1])", 1)
+            writes = {"HERE": ("INCR", here), "THERE": ("INCR", there), "PUSH-THERE": ("RPUSH", there, 1),
+                      "SCRIPT-HERE": (*script, here), "SCRIPT-THERE": (*script, there)}
+            for case, wanted in cases:
+                judge.ok("ACL", "SETUSER", "writer", "on", "nopass", "~*", "+@all")
+                judge.ok("DEL", here, there)
+                steps = case.split("; ")
+                with cluster.nodes[0].connect() as link:
+                    for args in ("AUTH", "writer", "x"), ("MULTI",), *(writes.get(step, step.split()) for step in steps):
+                        link.ok(*args)
+                    reply = link.call("EXEC")
+                if wanted is None:
+                    require(str(reply).startswith("ERR not executed") and judge.ok("EXISTS", here, there) == 0, f"{case}: {reply}")
+                else:
+                    require([str(one).split()[0] for step, one in zip(steps, reply, strict=True) if step in writes] == wanted, f"{case}: {reply}")

@@ -178,6 +178,11 @@ impl User {
         self.root.allows_everything()
     }
 
+    /// Whether it has the same rules for commands, keys and channels as `other`.
+    pub fn has_rights_of(&self, other: &Self) -> bool {
+        self.root == other.root && self.selectors == other.selectors
+    }
+
     /// Whether it may execute a command with these arguments, whose number must have been checked.
     ///
     /// # Errors

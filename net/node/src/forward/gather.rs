@@ -7,9 +7,11 @@
 mod merge;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
 use fulmar_commands::Combination;
+use fulmar_commands::acl::User;
 use fulmar_commands::table::Flags;
 use fulmar_commands::table::{CommandId, CommandSpec, Keys, Scope, lookup};
 use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token, next_value};
@@ -20,6 +22,7 @@ use self::merge::{Whole, encode, says_not_executed};
 use super::forwards::{FORWARD_MS_MAX, Failure, Reply};
 use super::transaction_codec::{decode_transaction, encode_transaction};
 use crate::cluster::view::{Owner, View};
+use crate::users::queued_user::ChangedRights;
 use crate::wire::pending::Pending;
 
 /// Parts that came back are sent again after this time, or earlier if the topology changes.
@@ -32,6 +35,10 @@ const HELD_BACK_MS: u64 = LAST_TRY_MS + 100;
 
 /// In a queue for a sole primary, it stays with the commands on data.
 pub(crate) const SELECT: CommandId = CommandId::named("select");
+
+pub(crate) const RIGHTS_CHANGED: CommandError = CommandError::Other(
+    "not executed: this change of permissions can't apply to a transaction that uses other nodes; make it before MULTI",
+);
 
 /// Which share of which command a piece is.
 #[derive(Debug)]
@@ -59,6 +66,8 @@ pub(crate) struct Part {
     pub(crate) args: Pending,
     pub(crate) may_repeat: bool,
     pub(crate) has_script: bool,
+    /// The user of its scripts, if the queue has changed their rights.
+    pub(crate) changed_user: Option<Arc<User>>,
 }
 
 /// What to do when no part is in flight.
@@ -76,6 +85,8 @@ pub(crate) enum Next {
 pub(crate) struct Gather {
     is_queue: bool,
     commands: Vec<Whole>,
+    /// By the indexes of scripts.
+    changed_rights: BTreeMap<usize, ChangedRights>,
     /// So many of the first are not the client's, and their replies are left out.
     hidden_count: usize,
     /// So many of the first check watched keys. Their part goes first, so that nothing is executed if that fails.
@@ -107,6 +118,7 @@ impl Gather {
         Self {
             is_queue,
             commands: Vec::new(),
+            changed_rights: BTreeMap::new(),
             hidden_count: 0,
             deciding_count: 0,
             is_for_one_node: false,
@@ -149,6 +161,11 @@ impl Gather {
         let mut whole = Whole::new(spec);
         whole.add(Vec::new(), encode(error));
         self.commands.push(whole);
+    }
+
+    /// The next command is a script with these rights.
+    pub(crate) fn set_next_rights(&mut self, rights: ChangedRights) {
+        self.changed_rights.insert(self.commands.len(), rights);
     }
 
     /// The commands so far are not the client's.
@@ -238,7 +255,10 @@ impl Gather {
             self.give_up(&CommandError::WatchedKeyChanged);
         }
         self.hold_back_push();
+        // Now, so that the deciding part is not executed before a refusal.
+        self.require_rights();
         self.hold_back_until_decided();
+        self.require_rights();
         if self.held_back.len() < held_count {
             self.sent = self.sent.map(|(epoch, _)| (epoch, now));
             if self.failure.is_none() {
@@ -300,6 +320,30 @@ impl Gather {
             self.held_back.extend(self.unsent.extract_if(.., |piece| {
                 piece.label.owner != owner || stays_last(self.commands[piece.label.command].spec)
             }));
+        }
+    }
+
+    /// Gives up if a script would run with other rights than it has at its place in the queue. Another node's part has one user,
+    /// which that node must know. Here, the commands that change the rights must be in the script's part.
+    fn require_rights(&mut self) {
+        if self.changed_rights.is_empty() {
+            return;
+        }
+        let spec = |piece: &Piece| self.commands[piece.label.command].spec;
+        let rights = |piece: &Piece| self.changed_rights.get(&piece.label.command);
+        let overtakes = self.held_back.iter().any(|piece| stays_last(spec(piece)))
+            && (self.unsent.iter())
+                .any(|piece| piece.label.owner == Owner::Own && rights(piece).is_some());
+        let mut by_node = BTreeMap::new();
+        let can_be_sent = (self.unsent.iter().chain(&self.held_back))
+            .filter(|piece| spec(piece).scope == Scope::Script)
+            .all(|piece| match (piece.label.owner, rights(piece)) {
+                (Owner::Own, _) => true,
+                (_, Some(ChangedRights::Edited)) => false,
+                (Owner::Node(node), rights) => *by_node.entry(node).or_insert(rights) == rights,
+            });
+        if overtakes || !can_be_sent {
+            self.give_up(&RIGHTS_CHANGED);
         }
     }
 
@@ -421,6 +465,13 @@ impl Gather {
         let (labels, mut commands): (Vec<_>, Vec<_>) = pieces.unzip();
         let has_script =
             (labels.iter()).any(|label| self.commands[label.command].spec.scope == Scope::Script);
+        let changed_user =
+            labels
+                .iter()
+                .find_map(|label| match self.changed_rights.get(&label.command)? {
+                    ChangedRights::Of(user) => Some(Arc::clone(user)),
+                    ChangedRights::Edited => None,
+                });
         self.in_flight.insert(number, labels);
         self.sent = Some((self.placed.0, self.placed.1.plus_ms(RETRY_MS)));
         let args = match self.is_queue {
@@ -440,6 +491,7 @@ impl Gather {
             may_repeat: !self.is_queue && self.id().spec().may_repeat(&args.args()),
             args,
             has_script,
+            changed_user,
         })
     }
 
@@ -592,7 +644,7 @@ impl Gather {
 }
 
 /// Messages, and commands on the connection, follow all others of their queue.
-fn stays_last(spec: &CommandSpec) -> bool {
+pub(crate) fn stays_last(spec: &CommandSpec) -> bool {
     !spec.is_on_data() && spec.id != CommandId::CLIENT_CACHING
 }
 

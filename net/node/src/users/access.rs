@@ -168,15 +168,20 @@ impl Access {
         self.file.as_deref()
     }
 
-    /// Replaces all users with those of the file.
-    pub(crate) fn load(&self) -> Result<(), CommandError> {
+    /// The users that [`load`](Self::load) would set now.
+    pub(super) fn users_of_file(&self) -> Result<Users, CommandError> {
         let path = self.file.as_ref().ok_or(CommandError::AclNoFile)?;
         let users = self.read(path);
-        let users = users.map_err(|text| CommandError::acl(&text, b"", b""))?;
-        let password = *lock(&self.password);
+        let mut users = users.map_err(|text| CommandError::acl(&text, b"", b""))?;
+        demand(*lock(&self.password), &mut users);
+        Ok(users)
+    }
+
+    /// Replaces all users with those of the file.
+    pub(crate) fn load(&self) -> Result<(), CommandError> {
+        let users = self.users_of_file()?;
         let Ok(()) = self.change::<Infallible>(|old| {
             *old = users;
-            demand(password, old);
             Ok(())
         });
         self.save_seen_file();

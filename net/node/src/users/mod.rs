@@ -3,5 +3,6 @@
 
 pub(crate) mod access;
 pub(crate) mod acl_log;
+pub(crate) mod queued_user;
 mod records;
 pub(crate) mod secrets;

@@ -6,8 +6,7 @@
 use std::sync::Arc;
 
 use fulmar_commands::Transaction;
-use fulmar_commands::acl::{User, Users};
-use fulmar_commands::server::{AclCommand, ConnectionCommand, ScriptCommand};
+use fulmar_commands::server::ScriptCommand;
 use fulmar_commands::table::{CommandId, Handler, Keys, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
@@ -23,11 +22,11 @@ use crate::cluster::route::ClusterRoute;
 use crate::dispatch::fanout::Subcommand;
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::{Reply, Target};
-use crate::forward::gather::SELECT;
-use crate::forward::gather::{Gather, Next, Piece};
+use crate::forward::gather::{Gather, Next, Piece, RIGHTS_CHANGED, SELECT, stays_last};
 use crate::request::admit::permit_queued;
 use crate::request::hot_reads::CopiedKeys;
 use crate::request::{Client, Context, Job, Request, RunningJob, Stage};
+use crate::users::queued_user::QueuedUser;
 use crate::wire::form::ReplyForm;
 use crate::wire::pending::Pending;
 use crate::wire::segment::Shared;
@@ -192,7 +191,10 @@ impl Gathering {
                     context
                         .dispatcher
                         .send_part(context.id, number, command, |forward| {
-                            forward.user = client.script_user().filter(|_| part.has_script);
+                            forward.user = match part.changed_user {
+                                Some(user) => (!user.may_do_everything()).then_some(user),
+                                None => client.script_user().filter(|_| part.has_script),
+                            };
                             forward.database = client.state.database;
                             forward.is_untouched = client.state.is_no_touch;
                             forward.due_by(self.gather.deadline());
@@ -249,31 +251,6 @@ fn last_selected(queue: &Transaction, databases: Databases) -> Option<Database> 
                 .ok()
         })
         .last()
-}
-
-/// The user that a client will have after a command, if that may change it. Only the caller's copy of `users` is edited.
-fn user_after(
-    command: &ConnectionCommand<'_>,
-    before: &User,
-    users: &mut Arc<Users>,
-) -> Option<Arc<User>> {
-    let (name, password) = match *command {
-        ConnectionCommand::Acl(AclCommand::SetUser { name, rules }) => {
-            Arc::make_mut(users).set(name, rules).ok()?;
-            return users.get(before.name()).cloned();
-        }
-        ConnectionCommand::Hello { auth, .. } => auth?,
-        ConnectionCommand::Auth {
-            user: Some(name),
-            password,
-        } => (name, password),
-        ConnectionCommand::Auth {
-            user: None,
-            password,
-        } if !users.default_user().takes_any_password() => (users.default_user().name(), password),
-        _ => return None,
-    };
-    users.authenticate(name, password).cloned()
 }
 
 impl Client {
@@ -411,21 +388,31 @@ impl Client {
         context: &Context<'_, '_>,
     ) -> Attempt {
         let (dispatcher, mut texts_bytes, mut is_asked) = (&*context.dispatcher, 0, false);
-        // Changes of rights are executed last, with this node's part, but must hold for the commands behind them.
-        let (mut changed, mut users) = (None::<ClientState>, None);
+        let first_user = Arc::clone(&self.state.user);
+        let mut queued_user = QueuedUser::new(&first_user, &dispatcher.process().access);
+        let mut changed = None::<ClientState>;
         for (spec, args) in transaction.commands() {
-            if let Handler::Server(parse) = spec.handler
-                && let Ok(command) = parse(&args)
-            {
-                let users = users.get_or_insert_with(|| dispatcher.process().access.users());
-                let before = &changed.as_ref().unwrap_or(&*self.state).user;
-                if before.check(spec, &args).is_ok()
-                    && let Some(user) = user_after(&command, before, users)
+            // The others are checked when they are executed, in their order with the changes of rights.
+            if !stays_last(spec) {
+                let user = queued_user.get().ok_or(RIGHTS_CHANGED)?;
+                if !Arc::ptr_eq(user, &changed.as_ref().unwrap_or(&*self.state).user) {
+                    changed.get_or_insert_with(|| (*self.state).clone()).user = Arc::clone(user);
+                }
+                let state = changed.as_ref().unwrap_or(&*self.state);
+                // MONITOR sees a command on the connection when it is executed.
+                if (spec.is_on_data() || user.check(spec, &args).is_err())
+                    && let Err(error) = permit_queued((spec, &args), state, dispatcher)
                 {
-                    changed.get_or_insert_with(|| (*self.state).clone()).user = user;
+                    gather.add_refused(spec, &error);
+                    continue;
                 }
             }
-            let state = changed.as_ref().unwrap_or(&*self.state);
+            if let Handler::Server(parse) = spec.handler
+                && let Ok(command) = parse(&args)
+                && (queued_user.get()).is_some_and(|user| user.check(spec, &args).is_ok())
+            {
+                queued_user.follow(&command);
+            }
             if spec.id == CommandId::SCRIPT_LOAD {
                 // Commands behind it may need it before this node's part is executed.
                 let (load, unused) = (ScriptCommand::Load { text: args[2] }, &mut Vec::new());
@@ -433,11 +420,10 @@ impl Client {
                     .scripts
                     .answer(&load, &mut Encoder::new(unused, self.state.version()));
             }
-            if spec.is_on_data()
-                && let Err(error) = permit_queued((spec, &args), state, dispatcher)
+            if spec.scope == Scope::Script
+                && let Some(rights) = queued_user.changed_rights()
             {
-                gather.add_refused(spec, &error);
-                continue;
+                gather.set_next_rights(rights);
             }
             let copy = match spec.scope {
                 Scope::Script if !Bug::ForwardsDigestOnly.is_on() => {
