@@ -176,3 +176,19 @@ def no_touch_covers_transactions_and_all_nodes(context):
                 send_all(link, [("RESTORE", key, 0, dump, "IDLETIME", DAY) for key in keys])
                 frames(link, commands)
                 require_ages(link, dict.fromkeys(keys, age), f"NO-TOUCH {mode}, {commands!s:.80}")
+
+
+@check(timeout=60, **ONCE)
+def no_touch_inside_multi_covers_all_nodes(context):
+    with Cluster(context, 2) as cluster, cluster.nodes[0].connect() as link:
+        before, between, behind = ([f"{{{cluster.key_of(node)}}}{number}" for node in cluster.nodes] for number in range(3))
+        link.ok("SET", "model", 1)
+        dump = link.ok("DUMP", "model")
+        # With WATCH, this node runs its part first.
+        for first in ("UNWATCH",), ("WATCH", before[0]):
+            link.ok("DEL", *before, *between, *behind)
+            send_all(link, [("RESTORE", key, 0, dump, "IDLETIME", DAY) for key in before + between + behind])
+            send_all(link, [first, ("MULTI",), ("MGET", *before), ("CLIENT", "NO-TOUCH", "ON"), ("MGET", *between),
+                            ("CLIENT", "NO-TOUCH", "OFF"), ("MGET", *behind)])
+            require((reply := link.ok("EXEC")) == [[b"1"] * 2, b"OK"] * 2 + [[b"1"] * 2], f"EXEC: {reply}")
+            require_ages(link, dict.fromkeys(before + behind, 0) | dict.fromkeys(between, DAY), f"after {first[0]}")

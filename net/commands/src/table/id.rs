@@ -15,6 +15,7 @@ impl CommandId {
     pub const ACL_SETUSER: Self = Self::named("acl|setuser");
     pub const AUTH: Self = Self::named("auth");
     pub const CLIENT_CACHING: Self = Self::named("client|caching");
+    pub const CLIENT_NO_TOUCH: Self = Self::named("client|no-touch");
     pub const CLIENT_TRACKING: Self = Self::named("client|tracking");
     pub const CLUSTER_DIGEST: Self = Self::named("cluster|digest");
     pub const CLUSTER_DELSTEP: Self = Self::named("cluster|delstep");

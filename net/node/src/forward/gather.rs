@@ -87,6 +87,8 @@ pub(crate) struct Gather {
     commands: Vec<Whole>,
     /// By the indexes of scripts.
     changed_rights: BTreeMap<usize, ChangedRights>,
+    /// What the queue's CLIENT NO-TOUCH commands set, by their indexes.
+    no_touch: BTreeMap<usize, bool>,
     /// So many of the first are not the client's, and their replies are left out.
     hidden_count: usize,
     /// So many of the first check watched keys. Their part goes first, so that nothing is executed if that fails.
@@ -99,7 +101,8 @@ pub(crate) struct Gather {
     unsent: Vec<Piece>,
     /// They wait for other parts.
     held_back: Vec<Piece>,
-    in_flight: BTreeMap<usize, Vec<Label>>,
+    /// The commands of each part. Those without a label only pass a setting on.
+    in_flight: BTreeMap<usize, Vec<Option<Label>>>,
     /// A part has been executed; and one by this node.
     has_run: bool,
     has_run_here: bool,
@@ -119,6 +122,7 @@ impl Gather {
             is_queue,
             commands: Vec::new(),
             changed_rights: BTreeMap::new(),
+            no_touch: BTreeMap::new(),
             hidden_count: 0,
             deciding_count: 0,
             is_for_one_node: false,
@@ -166,6 +170,11 @@ impl Gather {
     /// The next command is a script with these rights.
     pub(crate) fn set_next_rights(&mut self, rights: ChangedRights) {
         self.changed_rights.insert(self.commands.len(), rights);
+    }
+
+    /// The commands from here on have this setting of CLIENT NO-TOUCH.
+    pub(crate) fn set_no_touch(&mut self, is_on: bool) {
+        self.no_touch.insert(self.commands.len(), is_on);
     }
 
     /// The commands so far are not the client's.
@@ -458,20 +467,23 @@ impl Gather {
             piece.label.owner == Owner::Node(node)
                 && (self.is_queue || std::mem::take(&mut is_first))
         };
-        let pieces = self
-            .unsent
-            .extract_if(.., is_taken)
-            .map(|piece| (piece.label, piece.args));
-        let (labels, mut commands): (Vec<_>, Vec<_>) = pieces.unzip();
-        let has_script =
-            (labels.iter()).any(|label| self.commands[label.command].spec.scope == Scope::Script);
-        let changed_user =
-            labels
-                .iter()
-                .find_map(|label| match self.changed_rights.get(&label.command)? {
-                    ChangedRights::Of(user) => Some(Arc::clone(user)),
-                    ChangedRights::Edited => None,
-                });
+        let (mut labels, mut commands, mut last_setting) = (Vec::new(), Vec::new(), None);
+        let (mut has_script, mut changed_user) = (false, None);
+        for Piece { label, args } in self.unsent.extract_if(.., is_taken) {
+            if let Some((_, &is_on)) = self.no_touch.range(..label.command).next_back()
+                && last_setting.replace(is_on) != Some(is_on)
+            {
+                let word: &[u8] = if is_on { b"ON" } else { b"OFF" };
+                labels.push(None);
+                commands.push(Pending::of(&[b"CLIENT", b"NO-TOUCH", word]));
+            }
+            has_script |= self.commands[label.command].spec.scope == Scope::Script;
+            if let Some(ChangedRights::Of(user)) = self.changed_rights.get(&label.command) {
+                changed_user = Some(Arc::clone(user));
+            }
+            labels.push(Some(label));
+            commands.push(args);
+        }
         self.in_flight.insert(number, labels);
         self.sent = Some((self.placed.0, self.placed.1.plus_ms(RETRY_MS)));
         let args = match self.is_queue {
@@ -502,7 +514,7 @@ impl Gather {
             part,
             self.unsent
                 .drain(..count)
-                .map(|piece| piece.label)
+                .map(|piece| Some(piece.label))
                 .collect(),
         );
         self.has_run_here = true;
@@ -539,13 +551,7 @@ impl Gather {
             vec![reply]
         };
         self.has_run = true;
-        for (label, reply) in self
-            .in_flight
-            .remove(&part)
-            .into_iter()
-            .flatten()
-            .zip(replies)
-        {
+        for (label, reply) in self.take_labels(part, replies) {
             self.commands[label.command].add(label.places, reply);
         }
         if self.is_complete()
@@ -562,25 +568,29 @@ impl Gather {
         }
     }
 
+    /// Ends a part's flight. `items` has one for each of its commands, and those of its pieces are returned with their labels.
+    fn take_labels<I: IntoIterator>(
+        &mut self,
+        part: usize,
+        items: I,
+    ) -> impl Iterator<Item = (Label, I::Item)> + use<I> {
+        let labels = self.in_flight.remove(&part).unwrap_or_default();
+        (labels.into_iter().zip(items)).filter_map(|(label, item)| Some((label?, item)))
+    }
+
     fn take_back(&mut self, part: usize, may_be_executed: bool, args: Pending) {
         let commands = match decode_transaction(&args.args()).filter(|_| self.is_queue) {
             Some(queue) => queue.into_iter().map(Pending::of).collect(),
             None => vec![args],
         };
-        for (label, args) in self
-            .in_flight
-            .remove(&part)
-            .into_iter()
-            .flatten()
-            .zip(commands)
-        {
+        for (label, args) in self.take_labels(part, commands) {
             self.commands[label.command].may_be_begun |= may_be_executed;
             self.unsent.push(Piece { label, args });
         }
     }
 
     fn fail(&mut self, part: usize, error: Vec<u8>) {
-        for label in self.in_flight.remove(&part).into_iter().flatten() {
+        for (label, error) in self.take_labels(part, std::iter::repeat(&error)) {
             self.commands[label.command].add(label.places, error.clone());
         }
         if self.failure.as_deref().is_none_or(says_not_executed) {
@@ -643,9 +653,13 @@ impl Gather {
     }
 }
 
-/// Messages, and commands on the connection, follow all others of their queue.
+/// Messages, and commands on the connection, follow all others of their queue. Settings for the commands on data stay with these.
 pub(crate) fn stays_last(spec: &CommandSpec) -> bool {
-    !spec.is_on_data() && spec.id != CommandId::CLIENT_CACHING
+    !spec.is_on_data()
+        && !matches!(
+            spec.id,
+            CommandId::CLIENT_CACHING | CommandId::CLIENT_NO_TOUCH
+        )
 }
 
 /// Cuts the reply to EXEC into those of its commands, without a second copy of all. The last one gets what is left, since

@@ -203,6 +203,26 @@ fn a_part_that_comes_back_is_sent_again_until_the_deadline() {
 }
 
 #[test]
+fn no_touch_is_passed_on_in_its_place_without_a_reply() {
+    let mut gather = gather(true, &["GET a"]);
+    gather.set_no_touch(true);
+    for command in ["CLIENT NO-TOUCH ON", "GET b", "GET c"] {
+        let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+        gather.add(lookup(&args).expect("a command"), Pending::of(&args));
+    }
+    let part = send(&mut gather, 0);
+    gather.fill(1, returned(part));
+    let part = send(&mut gather, 20);
+    assert_eq!(
+        text(&part.args),
+        "EXEC GET a CLIENT NO-TOUCH ON GET b GET c"
+    );
+    gather.fill(1, bytes("*4 $1 A +OK $1 B $1 C"));
+    run_own(&mut gather, "*1 +OK");
+    assert_eq!(reply(&mut gather, 20), "*4 $1 A +OK $1 B $1 C");
+}
+
+#[test]
 fn own_reservations_are_released_although_the_other_node_refuses() {
     let mut gather = gather(true, &["CLUSTER RELEASE a 7 1", "CLUSTER RELEASE foo 7 1"]);
     gather.ignores_failures = true;

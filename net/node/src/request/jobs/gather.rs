@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
+use fulmar_cluster::FormatLevel;
 use fulmar_commands::Transaction;
-use fulmar_commands::server::ScriptCommand;
+use fulmar_commands::server::{ClientCommand, ConnectionCommand, ScriptCommand};
 use fulmar_commands::table::{CommandId, Handler, Keys, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
@@ -40,6 +41,8 @@ struct Gathering {
     sequel: Option<Sequel>,
     /// The database that its queue selects, perhaps at another node.
     selected: Option<Database>,
+    /// The client's setting before its queue, which this node's part may change before others are sent.
+    is_no_touch: bool,
     /// The whole MGET, if copies have some of its keys.
     copied: Option<(Pending, CopiedKeys)>,
 }
@@ -196,7 +199,7 @@ impl Gathering {
                                 None => client.script_user().filter(|_| part.has_script),
                             };
                             forward.database = client.state.database;
-                            forward.is_untouched = client.state.is_no_touch;
+                            forward.is_untouched = self.is_no_touch;
                             forward.due_by(self.gather.deadline());
                         });
                 }
@@ -309,6 +312,7 @@ impl Client {
                 own: None,
                 sequel,
                 selected,
+                is_no_touch: self.state.is_no_touch,
                 copied: None,
             }),
             request.form,
@@ -335,6 +339,7 @@ impl Client {
                 own: None,
                 sequel: None,
                 selected: None,
+                is_no_touch: self.state.is_no_touch,
                 copied,
             }),
             request.form,
@@ -412,6 +417,12 @@ impl Client {
                 && (queued_user.get()).is_some_and(|user| user.check(spec, &args).is_ok())
             {
                 queued_user.follow(&command);
+                if let ConnectionCommand::Client(ClientCommand::NoTouch { on }) = command
+                    && (dispatcher.view())
+                        .is_some_and(|view| view.topology().format_level() >= FormatLevel::RECENCY)
+                {
+                    gather.set_no_touch(on);
+                }
             }
             if spec.id == CommandId::SCRIPT_LOAD {
                 // Commands behind it may need it before this node's part is executed.
