@@ -109,3 +109,28 @@ def keys_while_ranges_move(context):
             for _ in range(5):
                 found = sorted(link.ok("KEYS", "*"))
                 require(found == names, f"{len(found)} keys, {len(set(found))} different ones, of {len(names)}")
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def keys_inside_multi_while_ranges_move(context):
+    """Each key is listed once, or KEYS is refused."""
+    with Cluster(context, 3) as cluster, cluster.nodes[0].connect() as link:
+        link.ok("MSET", *(word for name in NAMES for word in (name, 1)))
+
+        def is_exact():
+            link.send(encode("MULTI") + encode("KEYS", "*") + encode("EXEC"))
+            reply = [link.reply() for _ in range(3)][-1]
+            found = reply[0] if isinstance(reply, list) else reply
+            if isinstance(found, list):
+                require(sorted(found) == sorted(NAMES), f"{len(found)} keys, {len(set(found))} different ones, of {len(NAMES)}")
+                return True
+            require(found.startswith("TRYAGAIN"), found)
+            return False
+
+        for node in cluster.nodes:
+            with Connection(node.replica_port) as replica:
+                replica.send(encode("CLUSTER", "FAILOVER"))
+                for _ in range(200):
+                    is_exact()
+                replica.reply()
+        wait_until(is_exact, 20, "KEYS is answered")

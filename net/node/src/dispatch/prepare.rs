@@ -281,6 +281,15 @@ impl<'n> Dispatcher<'n> {
         {
             return Err(Event::Cluster.into());
         }
+        if spec.id == CommandId::KEYS
+            && footprint.queue.is_some()
+            && !self.is_whole()
+            && shards
+                .iter()
+                .any(|shard| self.is_behind(tokens.shard(shard)))
+        {
+            return Err(Event::Cluster.into());
+        }
         let access = spec.access(footprint.reads_replicas);
         self.check_ownership(spec, args, (access, guard), None, tokens)?;
         let needs_all = footprint.needs_all_ranges
@@ -293,6 +302,11 @@ impl<'n> Dispatcher<'n> {
             true => Err(Event::Cluster.into()),
             false => Ok(()),
         }
+    }
+
+    /// Shards get a topology first, so ranges may have come or left since a command was routed.
+    fn is_behind(&self, shard: &Shard) -> bool {
+        (shard.replication()).is_some_and(|one| one.epoch() > self.epoch())
     }
 
     /// Checks that held shards serve the keys of a command now, and notes which it writes to. `first` is the shard and
@@ -331,10 +345,8 @@ impl<'n> Dispatcher<'n> {
         if is_write && matches!(spec.scope, Scope::AllShards | Scope::Script) {
             for shard in held(tokens) {
                 tokens.shard(shard).begin_command(self.now());
-                // Shards get a topology first, so ranges may have left since the command was routed.
-                let is_ahead = (tokens.shard(shard).replication())
-                    .is_some_and(|one| one.epoch() > self.epoch());
-                is_served &= tokens.shard(shard).can_write_all() && !is_ahead;
+                is_served &=
+                    tokens.shard(shard).can_write_all() && !self.is_behind(tokens.shard(shard));
                 self.note_written(shard);
             }
         }

@@ -89,6 +89,8 @@ pub(crate) struct Gather {
     changed_rights: BTreeMap<usize, ChangedRights>,
     /// What the queue's CLIENT NO-TOUCH commands set, by their indexes.
     no_touch: BTreeMap<usize, bool>,
+    /// The index of each KEYS of the queue that several nodes execute, and the epoch in which it was divided.
+    lists: Vec<(usize, Epoch)>,
     /// So many of the first are not the client's, and their replies are left out.
     hidden_count: usize,
     /// So many of the first check watched keys. Their part goes first, so that nothing is executed if that fails.
@@ -123,6 +125,7 @@ impl Gather {
             commands: Vec::new(),
             changed_rights: BTreeMap::new(),
             no_touch: BTreeMap::new(),
+            lists: Vec::new(),
             hidden_count: 0,
             deciding_count: 0,
             is_for_one_node: false,
@@ -397,7 +400,13 @@ impl Gather {
                     piece.label.owner = sole_owner.unwrap_or(Owner::Own);
                     self.unsent.push(piece);
                 }
-                (Keys::All(_), _) => self.unsent.extend(piece.for_each_member(view)),
+                (Keys::All(_), _) => {
+                    if self.is_queue && whole.spec.id == CommandId::KEYS {
+                        self.lists
+                            .push((piece.label.command, view.topology().epoch()));
+                    }
+                    self.unsent.extend(piece.for_each_member(view));
+                }
                 _ if is_together => {
                     piece.label.owner = first.unwrap_or(Owner::Own);
                     self.unsent.push(piece);
@@ -609,6 +618,17 @@ impl Gather {
     fn end_unsent(&mut self, is_meant: impl Fn(&Piece) -> bool, error: &[u8]) {
         for piece in self.unsent.extract_if(.., |piece| is_meant(piece)) {
             self.commands[piece.label.command].add(piece.label.places, error.to_vec());
+        }
+    }
+
+    /// Once it is complete: each node has listed its keys in the epoch in which it was asked. Unless that was the same for all, keys
+    /// may be missing or repeated, and a queue can't begin again.
+    pub(crate) fn refuse_outdated_lists(&mut self, present: Epoch) {
+        for &(command, _) in self.lists.iter().filter(|(_, epoch)| *epoch != present) {
+            let error = CommandError::script(
+                "TRYAGAIN keys may have moved between nodes while they were listed",
+            );
+            self.commands[command].add(Vec::new(), encode(&error));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::sync::atomic::Ordering::Relaxed;
 
-use fulmar_cluster::{NodeId, Range, Slot};
+use fulmar_cluster::{Epoch, NodeId, Range, Slot};
 use fulmar_commands::scan_cursor;
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 use fulmar_protocol::CommandError;
@@ -95,11 +95,7 @@ impl Client {
                 Origin::Node {
                     epoch,
                     is_local: true,
-                } if spec.is_write() => match epoch.cmp(&view.topology().epoch()) {
-                    Ordering::Less => return Err(Halt::Return(ForwardStatus::Moved)),
-                    Ordering::Equal => Place::Here,
-                    Ordering::Greater => return Err(Event::Cluster.into()),
-                },
+                } if spec.is_write() => require_epoch(epoch, view).map(|()| Place::Here)?,
                 Origin::Node { is_local: true, .. } => Place::Here,
                 Origin::Node { .. } => return Err(Halt::Return(ForwardStatus::Refused)),
                 _ => Place::Several,
@@ -165,6 +161,14 @@ impl Client {
     fn place_queue(&self, nodes: &RemoteNodes<'_>) -> Attempt<Place> {
         if !self.transaction.is_open() || self.transaction.is_aborted() {
             return Ok(Place::Here);
+        }
+        // All nodes must list their keys in the same epoch, or a range that moves between them is missed or repeated.
+        if let (Origin::Node { epoch, .. }, Some(view)) = (self.origin, nodes.view())
+            && view.sole_owner().is_none()
+            && self.transaction.has_whole_shards()
+            && (self.transaction).any_queued(|spec, _| spec.id == CommandId::KEYS)
+        {
+            require_epoch(epoch, view)?;
         }
         let (mode, is_watching) = (self.queue_mode(), self.transaction.watches_count() > 0);
         let stays = is_watching || self.transaction.writes();
@@ -317,6 +321,15 @@ impl Client {
             // A sole primary also gets writes without keys.
             && spec.keys_in(args).chain(view.sole_owner().map(|_| &b""[..])).any(is_newer)
             && !Bug::ExecutesLateCommands.is_on()
+    }
+}
+
+/// Lets another node's command go on only by the topology that it was sent in.
+fn require_epoch(sent_in: Epoch, view: &View) -> Attempt {
+    match sent_in.cmp(&view.topology().epoch()) {
+        Ordering::Less => Err(Halt::Return(ForwardStatus::Moved)),
+        Ordering::Equal => Ok(()),
+        Ordering::Greater => Err(Event::Cluster.into()),
     }
 }
 

@@ -106,6 +106,10 @@ pub(crate) fn check_errors(
             true
         }
         (_, Some("NOREPLICAS")) => false,
+        (Some(Failure::Unavailable), _) if text.contains("while they were listed") => excuse(
+            Excuse::MovingKeys,
+            timeline.had_several_topologies(&case.extended(REPLY_US_MAX)),
+        ),
         (Some(Failure::Unavailable), _) => {
             excuse(
                 Excuse::Unavailable,

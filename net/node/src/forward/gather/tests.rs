@@ -223,6 +223,22 @@ fn no_touch_is_passed_on_in_its_place_without_a_reply() {
 }
 
 #[test]
+fn keys_in_a_queue_is_refused_if_the_topology_has_changed() {
+    let epoch = view().topology().epoch();
+    for (present, expected) in [
+        (epoch, "*2 :1 *2 $1 a $3 foo"),
+        (epoch.next(), "*2 :1 -TRYAGAIN "),
+    ] {
+        let mut gather = gather(true, &["INCR a", "KEYS *"]);
+        send(&mut gather, 0);
+        gather.fill(1, bytes("*2 :1 *1 $1 a"));
+        run_own(&mut gather, "*1 *1 $3 foo");
+        gather.refuse_outdated_lists(present);
+        assert!(reply(&mut gather, 0).starts_with(expected));
+    }
+}
+
+#[test]
 fn own_reservations_are_released_although_the_other_node_refuses() {
     let mut gather = gather(true, &["CLUSTER RELEASE a 7 1", "CLUSTER RELEASE foo 7 1"]);
     gather.ignores_failures = true;

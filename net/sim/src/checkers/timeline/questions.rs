@@ -98,6 +98,10 @@ impl Timeline {
                 .any(|period| period.faults.iter().any(|one| one.moves_ranges()))
     }
 
+    pub(crate) fn had_several_topologies(&self, case: &Case) -> bool {
+        self.topologies_in(&case.span).nth(1).is_some()
+    }
+
     /// Whether one of its own keys has had more than one primary.
     pub(crate) fn has_moved(&self, case: &Case) -> bool {
         self.was_moving(case)
