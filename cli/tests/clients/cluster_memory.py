@@ -2,6 +2,7 @@
 
 import contextlib
 import random
+import select
 import sys
 import time
 
@@ -131,6 +132,65 @@ def popped_elements_pass_a_crowded_node(context):
         time.sleep(1)
         lengths = [len(link.reply()) for link in links.values()]
         require(lengths == [10] * len(links), f"{lengths}")
+
+
+@check(timeout=90, shards=(1,), only="fulmar")
+def long_pops_at_the_same_moment_evict_little(context):
+    """Each reply fits the full node that forwards it, but all together don't. Those that find no room remove nothing."""
+    keys, element = [f"{{tag}}{number}" for number in range(8)], bytes(1_000_000)
+    with Cluster(context, 2, max_memory="64MiB", replicas=0) as cluster, contextlib.ExitStack() as stack:
+        owner = cluster.owner_of("tag")
+        (other,) = set(cluster.nodes) - {owner}
+        direct, plain, *links = (stack.enter_context(node.connect(30)) for node in [owner] + [other] * (1 + len(keys)))
+        own = by_owner(cluster, [b"page:%d" % number for number in range(16_000)])[other]
+        for start in range(0, len(own), 100):
+            pipeline(plain, [("SET", key, bytes(10_000)) for key in own[start : start + 100]])
+        for is_blocked in (False, True):
+            before = plain.call("EXISTS", *own)
+            if is_blocked:
+                for key, link in zip(keys, links):
+                    link.send(encode("BLMPOP", 0, 1, key, "LEFT", "COUNT", 6))
+                wait_until(lambda: int(other.info("clients")["blocked_clients"]) == len(keys), 15, "blocked clients")
+            for key in keys:
+                direct.call("RPUSH", key, *[element] * 6)
+            if not is_blocked:
+                for key, link in zip(keys, links):
+                    link.send(encode("LPOP", key, 6))
+            sockets = [link.socket for link in links]
+            wait_until(lambda all=sockets: len(select.select(all, [], [], 0)[0]) == len(all), 30, "all replies")
+            replies = [link.reply() for link in links]
+            after = plain.call("EXISTS", *own)
+            require(after > 0.8 * before, f"{after} of {before} keys are left")
+            require(any(isinstance(reply, list) for reply in replies), "all were refused")
+            for key, link, reply in zip(keys, links, replies):
+                if isinstance(reply, list):
+                    popped = reply[1] if is_blocked else reply
+                else:
+                    require("OOM" in str(reply), f"{reply}")
+                    popped = link.call("LPOP", key, 6)
+                require(popped == [element] * 6 and not direct.call("EXISTS", key), f"{key} was not popped whole")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_pop_that_is_sent_again_keeps_its_place(context):
+    """A long pop is forwarded twice. Neither its client's next command nor a later blocked client overtakes it."""
+    first, second = b"1" * 2_000_000, b"2" * 2_000_000
+    with Cluster(context, 2, max_memory="64MiB", replicas=0) as cluster, contextlib.ExitStack() as stack:
+        owner = cluster.owner_of("jobs")
+        (other,) = set(cluster.nodes) - {owner}
+        direct, *links = (stack.enter_context(node.connect(30)) for node in (owner, other, other))
+        for count, link in enumerate(links, 1):
+            link.send(encode("BLPOP", "jobs", 0))
+            wait_until(
+                lambda count=count: int(other.info("clients")["blocked_clients"]) == count, 15, "a blocked client"
+            )
+        for link, element in zip(links, (first, second)):
+            direct.call("RPUSH", "jobs", element)
+            require(link.reply() == [b"jobs", element], "it has got another element")
+        direct.call("RPUSH", "jobs", first, second)
+        links[0].send(encode("LPOP", "jobs"))
+        links[0].send(encode("LLEN", "jobs"))
+        require([links[0].reply(), links[0].reply()] == [first, 1], "the pop was overtaken")
 
 
 if __name__ == "__main__":

@@ -146,7 +146,16 @@ impl<'c> Call<'c> {
             ..LEASED_BYTES_MIN => return Ok(()),
             _ => self.reply.memory_for(bytes, 0),
         };
+        self.require_offered_room(bytes)?;
         self.keys.reserve_for(key, needed, Purpose::Reply)
+    }
+
+    /// Tells another node the length of a reply for which it has offered too little room. Nothing may have changed yet.
+    pub(crate) fn require_offered_room(&self, bytes: usize) -> Replied {
+        match self.reply.exceeds_offer(bytes) {
+            true => Err(CommandError::ReplyNeeds(bytes)),
+            false => Ok(()),
+        }
     }
 
     /// Refuses a reply of this length if its reader has no memory for it: a script, or another node.

@@ -51,6 +51,12 @@ pub trait ValueSink: ReplySink {
         bytes < LEASED_BYTES_MIN || self.memory_for(bytes, values_count) < usize::MAX
     }
 
+    /// Whether its reader has offered less room than such a reply needs, and would send the command again with more.
+    fn exceeds_offer(&self, bytes: usize) -> bool {
+        let _ = bytes;
+        false
+    }
+
     /// Whether [`bulk_leased`](Self::bulk_leased) may be called.
     fn takes_leases(&self) -> bool {
         false

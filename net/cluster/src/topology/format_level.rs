@@ -38,6 +38,8 @@ impl FormatLevel {
     pub const HOLDS: Self = Self::MERGES;
     /// Nodes take the steps of a backup, and `SENTINEL FAILOVER` from each other.
     pub const BACKUPS: Self = Self::MERGES;
+    /// A forwarded pop is sent again if its reply needs more room than was offered.
+    pub const REPLY_OFFERS: Self = Self::MERGES;
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::MERGES;
 

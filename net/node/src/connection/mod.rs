@@ -211,6 +211,9 @@ impl Connection {
             return Progress::Idle;
         }
         if self.is_full() || self.output.is_between_epochs(dispatcher.epoch()) {
+            if let Some(client) = self.session.client_mut() {
+                client.sends_ahead |= self.output.is_delayed() && !self.input.is_empty();
+            }
             return Progress::Idle;
         }
         // The rest is an incomplete frame, but a command before it may be able to continue.

@@ -30,8 +30,9 @@ use fulmar_protocol::node::{ForwardStatus, HOPS_MAX, OutOfStep, Part, Status};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::Database;
-use fulmar_shard::{Budget, Bug, Input};
+use fulmar_shard::{Budget, Bug, Denial, Input};
 
+use super::reply_need::ReplyNeed;
 use super::short_replies::ShortReplies;
 use crate::cluster::map::endpoint::MapPorts;
 use crate::host::ConnectionId;
@@ -145,6 +146,9 @@ pub(crate) struct Forward {
     /// A replica may answer it.
     pub(crate) may_read_replica: bool,
     pub(crate) is_untouched: bool,
+    /// It is a pop whose client waits for it, so it can be sent again with more room for its reply.
+    pub(crate) may_get_offer: bool,
+    pub(crate) reply_need: Option<Box<ReplyNeed>>,
     /// The user whose rights limit the commands of its scripts; `None`: they are not limited.
     pub(crate) user: Option<Arc<User>>,
     /// It is never sent: if another node gets its keys, its client is redirected.
@@ -285,6 +289,8 @@ impl Forward {
             is_for_sole_primary: false,
             may_read_replica: false,
             is_untouched: false,
+            may_get_offer: false,
+            reply_need: None,
             user: None,
             redirection: None,
             write_id: None,
@@ -344,6 +350,24 @@ impl Forward {
         self.may_write()
             && spec.returns_data(args)
             && (spec.group != Group::String || budget.needs_claims())
+    }
+
+    /// Whether its owner may ask for more room. After a lost attempt it could not be told that nothing was removed.
+    pub(super) fn gets_offer(&self) -> bool {
+        self.may_get_offer && !self.was_sent
+    }
+
+    /// Reserves the memory that its owner has asked for, if any. The wait for that has a bound of its own.
+    ///
+    /// # Errors
+    /// There is no room now.
+    #[inline]
+    pub(super) fn reserve_reply(&mut self, budget: &Arc<Budget>, now: Time) -> Result<(), Denial> {
+        let Some(need) = self.reply_need.as_mut().filter(|need| !need.is_reserved()) else {
+            return Ok(());
+        };
+        self.deadline = now.plus_ms(FORWARD_MS_MAX);
+        need.reserve(budget, &mut (), now)
     }
 
     pub(crate) fn kind_of_reply(&self) -> Input {
@@ -593,6 +617,15 @@ impl Forwards {
                 }
                 forward.reply.extend_from_slice(bytes);
                 let reply = std::mem::take(&mut forward.reply);
+                // A job that has sent it as a part sends it again itself.
+                if forward.may_get_offer
+                    && matches!(forward.destination.target, Target::Reply(_))
+                    && let Some(bytes) = ReplyNeed::bytes_in(&reply)
+                {
+                    forward.reply_need.get_or_insert_default().set(bytes);
+                    (forward.write_id, forward.retry_at) = (None, Time(0));
+                    return self.keep_waiting(forward);
+                }
                 if reply.starts_with(b"-") && forward.stays_unknown_after(&reply) {
                     return self.fail(&forward, Failure::Unknown);
                 }
@@ -606,6 +639,9 @@ impl Forwards {
         }) = self.get(id)
         {
             forward.reply.extend_from_slice(bytes);
+            if let Some(need) = &mut forward.reply_need {
+                need.note_arrived(bytes.len());
+            }
             self.replies_bytes += bytes.len();
         }
     }
@@ -613,7 +649,10 @@ impl Forwards {
     /// Removes a command whose reply has been passed on.
     fn recycle(&mut self, forward: Box<Forward>) {
         self.args_bytes -= forward.args.heap_bytes();
-        if self.spare.len() < SPARE_MAX && forward.args.is_inline() && forward.reply.capacity() == 0
+        if self.spare.len() < SPARE_MAX
+            && forward.args.is_inline()
+            && forward.reply.capacity() == 0
+            && forward.reply_need.is_none()
         {
             self.spare.push(forward);
         }

@@ -5,6 +5,7 @@
 //! forwards.rs           forwarded commands, their retries and replies; frames.rs: their encoding
 //! node_request.rs       what nodes ask of each other
 //! patience.rs           how long a client may still wait
+//! reply_need.rs         the memory for a pop's long reply
 //! gather.rs             commands that several nodes execute in parts
 //! transaction_codec.rs  a transaction as one command
 //! ```
@@ -16,5 +17,6 @@ pub(crate) mod lateness;
 pub(crate) mod node_request;
 pub(crate) mod patience;
 pub(crate) mod remote_nodes;
+pub(crate) mod reply_need;
 pub(crate) mod short_replies;
 pub(crate) mod transaction_codec;

@@ -30,7 +30,7 @@ mod sending;
 /// The other nodes, as one core sees them.
 pub(crate) struct RemoteNodes<'n> {
     shared: &'n Shared,
-    budget: &'n Budget,
+    budget: &'n Arc<Budget>,
     view: CachedView,
     /// The version of the list of busy nodes that `links` has.
     busy_version: u64,
@@ -66,7 +66,7 @@ const TIMER_MS_MAX: u64 = 10;
 impl<'n> RemoteNodes<'n> {
     pub(crate) fn new(
         shared: &'n Shared,
-        budget: &'n Budget,
+        budget: &'n Arc<Budget>,
         core: ShardIndex,
         cores: u16,
         (value_bytes_max, shard_bytes): (usize, usize),

@@ -120,6 +120,10 @@ pub(crate) struct Client {
     pub(crate) has_used_links: bool,
     /// Its last script or transaction was suspended. The next may be as long, even with another text.
     pub(super) was_long: bool,
+    /// Its input is known to end with its present command.
+    pub(crate) is_last_command: bool,
+    /// It has sent a command that had to wait for the reply to an earlier one, so it may do that again.
+    pub(crate) sends_ahead: bool,
     /// It has closed its sending side.
     pub(crate) is_input_over: bool,
 }
@@ -199,6 +203,8 @@ impl Client {
             resolved: Box::default(),
             has_used_links: false,
             was_long: false,
+            is_last_command: false,
+            sends_ahead: false,
             is_input_over: false,
         }
     }

@@ -14,6 +14,7 @@ use crate::cluster::route::keys_or_empty;
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::dispatch::{Dispatcher, PENDING_REPLIES_MAX};
 use crate::forward::forwards::{Destination, Failure, Forward, Redirection, Target};
+use crate::forward::reply_need::ReplyNeed;
 use crate::shards::contenders::Contender;
 use crate::shards::message;
 use crate::wire::output::Output;
@@ -62,9 +63,18 @@ impl Client {
                 .or_else(|_| reserved.reserve(staged_bytes, Purpose::OnlyCopy, context.tokens));
         }
         self.note_foreign_keys(spec, args, false);
+        let may_get_offer = ReplyNeed::applies_to(spec, args)
+            && self.is_last_command
+            && !self.sends_ahead
+            && context.output.pending_count() == 0;
+        let reply_id = context.output.reserve();
+        if may_get_offer {
+            // No later command may overtake a second attempt.
+            context.output.mark_delayed(reply_id);
+        }
         let destination = Destination {
             connection: context.id,
-            target: Target::Reply(context.output.reserve()),
+            target: Target::Reply(reply_id),
             form: request.form,
         };
         let range = match request.first {
@@ -94,6 +104,7 @@ impl Client {
         }
         (forward.database, forward.is_untouched) = (self.state.database, self.state.is_no_touch);
         forward.may_read_replica = mode.reads_replicas && !self.is_read_only();
+        forward.may_get_offer = may_get_offer;
         forward.user = self.script_user().filter(|_| spec.scope == Scope::Script);
         nodes.forward(forward);
         Ok(())

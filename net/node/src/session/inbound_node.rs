@@ -344,6 +344,10 @@ impl InboundNodeSession {
                 self.reply_room = ReplyRoom::of(bytes);
                 None
             }
+            (Frame::ReplyOffer { bytes }, Purpose::Forward) => {
+                self.reply_room = ReplyRoom::offered(bytes);
+                None
+            }
             (Frame::Forward(forward), Purpose::Forward) => self.handle_forward(&forward, context),
             (Frame::Arguments(more), Purpose::Forward) => self.handle_arguments(&more, context),
             (Frame::Part(part), Purpose::Forward) => self.handle_part(&part, context),

@@ -131,6 +131,7 @@ impl RespSession {
                     }
                     continue;
                 }
+                self.client.is_last_command = command.bytes_left == 0;
                 let request = &mut Request {
                     spec: command.spec,
                     argv: Argv { args, staged: &[] },
@@ -209,6 +210,7 @@ impl RespSession {
                 consumed: used,
             } => {
                 *consumed += used;
+                self.client.is_last_command = false;
                 let (chains, form) = (&mut self.body.take(), self.next_form());
                 let submitted = self
                     .client

@@ -84,22 +84,34 @@ impl ReplyForm {
     }
 }
 
-/// The longest reply that another node has memory for, in MiB.
+/// The longest reply that another node has memory for, in MiB. With the highest bit it is an offer, in quarters of a MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReplyRoom(u16);
 
 impl ReplyRoom {
-    pub(crate) const UNLIMITED: Self = Self(u16::MAX);
+    const OFFER: u16 = 1 << 15;
+    pub(crate) const UNLIMITED: Self = Self(!Self::OFFER);
 
     pub(crate) fn of(bytes: u64) -> Self {
-        bytes
-            .div_ceil(1 << 20)
-            .try_into()
-            .map_or(Self::UNLIMITED, Self)
+        Self(Self::units(bytes, 1 << 20))
     }
 
-    pub(crate) fn bytes(self) -> usize {
-        usize::from(self.0) << 20
+    /// The node would send the command again with more.
+    pub(crate) fn offered(bytes: u64) -> Self {
+        Self(Self::OFFER | Self::units(bytes, 1 << 18))
+    }
+
+    fn units(bytes: u64, unit_bytes: u64) -> u16 {
+        let count = u16::try_from(bytes.div_ceil(unit_bytes)).unwrap_or(u16::MAX);
+        count.min(Self::UNLIMITED.0)
+    }
+
+    pub(super) fn is_offer(self) -> bool {
+        self.0 & Self::OFFER != 0
+    }
+
+    pub(super) fn bytes(self) -> usize {
+        usize::from(self.0 & !Self::OFFER) << if self.is_offer() { 18 } else { 20 }
     }
 }
 
@@ -120,8 +132,8 @@ pub(crate) fn with_sink<R>(
             request,
             version,
             room,
-        } => out.with_frames((request, version), room.bytes(), reply),
-        ReplyForm::Unframed(version, room) => reply(&mut out.copying_sink(version, room.bytes())),
+        } => out.with_frames((request, version), room, reply),
+        ReplyForm::Unframed(version, room) => reply(&mut out.unframed_sink(version, room)),
     }
 }
 

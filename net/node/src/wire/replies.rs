@@ -15,6 +15,7 @@ use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{LEASED_BYTES_MIN, Leased, ValueSink};
 
+use super::form::ReplyRoom;
 use super::output::OUTPUT_BYTES_MAX;
 use super::segment::{Body, Coding, Segment, Shared};
 
@@ -54,6 +55,7 @@ impl Replies {
             segments: Some(&mut self.segments),
             values_bytes: &mut self.values_bytes,
             bytes_max: usize::MAX,
+            is_offer: false,
         }
     }
 
@@ -66,12 +68,20 @@ impl Replies {
         }
     }
 
+    /// The same for another node, whose frames come later.
+    pub(super) fn unframed_sink(&mut self, version: RespVersion, room: ReplyRoom) -> RespSink<'_> {
+        RespSink {
+            is_offer: room.is_offer(),
+            ..self.copying_sink(version, room.bytes())
+        }
+    }
+
     /// Calls `reply` with an encoder for RESP, and puts what it writes into frames for another node.
     #[inline]
     pub(crate) fn with_frames<R>(
         &mut self,
         (request, version): (u32, RespVersion),
-        bytes_max: usize,
+        room: ReplyRoom,
         reply: impl FnOnce(&mut dyn ValueSink) -> R,
     ) -> R {
         let (mut encoder, mut segments) = (node::Encoder::new(&mut self.bytes), Vec::new());
@@ -80,7 +90,8 @@ impl Replies {
         let result = reply(&mut RespSink {
             encoder: Encoder::new(frame.payload(), version),
             segments: Some(&mut segments),
-            bytes_max: start + bytes_max,
+            bytes_max: start + room.bytes(),
+            is_offer: room.is_offer(),
             values_bytes: &mut 0,
         });
         if segments.is_empty() {
@@ -293,6 +304,8 @@ pub struct RespSink<'a> {
     values_bytes: &'a mut usize,
     /// The length of the buffer and its values that the reader has memory for.
     bytes_max: usize,
+    /// The reader would send the command again with more.
+    is_offer: bool,
 }
 
 impl ReplySink for RespSink<'_> {
@@ -383,6 +396,10 @@ impl ValueSink for RespSink<'_> {
             true => bytes,
             false => usize::MAX,
         }
+    }
+
+    fn exceeds_offer(&self, bytes: usize) -> bool {
+        self.is_offer && !self.can_deliver(bytes, 0)
     }
 
     fn takes_leases(&self) -> bool {

@@ -299,6 +299,10 @@ pub enum CommandError {
     /// The command has done nothing, and is to be executed as a long one. No client gets this.
     #[error("ERR the command takes long")]
     TakesLong,
+    /// The command has done nothing, since its reply needs this many bytes, and the node that has forwarded it has offered
+    /// fewer. No client gets this.
+    #[error("NOROOM {0}")]
+    ReplyNeeds(usize),
     /// A long command has lost one of its keys between two steps.
     #[error("TRYAGAIN the command was interrupted")]
     Interrupted,

@@ -105,6 +105,11 @@ pub enum Frame<'a> {
         /// What the sender has memory for.
         bytes: u64,
     },
+    /// The same for a command that can be sent again with more room.
+    ReplyOffer {
+        /// What the sender has memory for now.
+        bytes: u64,
+    },
     /// Writes of one core for the copies of its ranges; encoded by `fulmar-cluster`.
     Batch(&'a [u8]),
     /// Messages of a follower's core to its primary's core; encoded by `fulmar-cluster`.
@@ -217,7 +222,12 @@ impl<'a> Frame<'a> {
                 body.finish()?;
                 Self::Goodbye(reason)
             }
-            Kind::Ping | Kind::Pong | Kind::Clock | Kind::Relay | Kind::ReplyRoom => {
+            Kind::Ping
+            | Kind::Pong
+            | Kind::Clock
+            | Kind::Relay
+            | Kind::ReplyRoom
+            | Kind::ReplyOffer => {
                 let number = u64::from_le_bytes(body.array()?);
                 body.finish()?;
                 match kind {
@@ -225,6 +235,7 @@ impl<'a> Frame<'a> {
                     Kind::Pong => Self::Pong { nonce: number },
                     Kind::Relay => Self::Relay { node: number },
                     Kind::ReplyRoom => Self::ReplyRoom { bytes: number },
+                    Kind::ReplyOffer => Self::ReplyOffer { bytes: number },
                     _ => Self::Clock { ms: number },
                 }
             }

@@ -144,6 +144,11 @@ impl<'o> Encoder<'o> {
         self.number(Kind::ReplyRoom, Flags::SKIPPABLE, bytes);
     }
 
+    /// The same for a command that can be sent again with more room.
+    pub fn reply_offer(&mut self, bytes: u64) {
+        self.number(Kind::ReplyOffer, Flags::NONE, bytes);
+    }
+
     fn number(&mut self, kind: Kind, flags: Flags, number: u64) {
         let mut draft = Draft::new(self.out);
         draft.out.extend_from_slice(&number.to_le_bytes());

@@ -31,6 +31,16 @@ impl Keyspace<'_> {
         defers
     }
 
+    /// If the command is a waiter, tells its caller why it has taken nothing and returns true. It keeps its turn, and must
+    /// not reply.
+    pub fn keeps_turn(&mut self, reason: &impl ToString) -> bool {
+        let is_waiter = self.shards.waiter().is_some();
+        if is_waiter {
+            self.shards.leave(Steps::Blocked(reason.to_string()));
+        }
+        is_waiter
+    }
+
     /// Has the command executed again when one of these keys has a collection of this type, and must not reply now.
     /// False if it can't wait, as in a transaction.
     pub fn wait_for(&mut self, keys: &[&[u8]], kind: CollectionType) -> bool {

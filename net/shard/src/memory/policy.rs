@@ -8,7 +8,7 @@ use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_engine::{Cache, ShareId, ShareSet, Time};
 
 use super::room::PAGES_PER_STEP;
-use super::{Budget, Charge, Claim, Held, Shortage, Transit};
+use super::{Account, Budget, Charge, Claim, Held, Shortage, Transit};
 use crate::Bug;
 
 /// Buffers may take this much for which the items have not made room yet. It is a part of the process's fixed base.
@@ -31,6 +31,11 @@ pub(super) const CLIENTS_BASE_BYTES_PER_SHARD: usize = 3 << 20;
 const SHORT_REPLY_BYTES: usize = 1 << 20;
 /// The replies that are on their way evict at most this fraction of the limit.
 const REPLY_DIVISOR: usize = 32;
+/// A forwarded pop is first offered this fraction of the room for replies, and at least what any client may leave unsent.
+const OFFER_DIVISOR: usize = 128;
+const OFFER_BYTES_MIN: usize = 256 << 10;
+/// How long it waits for the memory of a longer reply.
+const REPLY_WAIT_MS_MAX: u64 = 2_000;
 /// So many copies of a part of a reply can exist on its way.
 const PART_COPIES: usize = 4;
 /// The reserve is this fraction of the limit, within these bounds.
@@ -215,6 +220,33 @@ impl Budget {
         self.loan_bytes_max()
             .saturating_add_signed(self.obtainable_bytes(self.limit() / REPLY_DIVISOR))
             .max(SHORT_REPLY_BYTES)
+    }
+
+    /// How long the reply to a forwarded pop may be without a reservation.
+    pub fn reply_offer(&self) -> usize {
+        (self.reply_room() / OFFER_DIVISOR).max(OFFER_BYTES_MIN)
+    }
+
+    /// Reserves the memory for a longer one, whose command has waited for that this long.
+    ///
+    /// # Errors
+    /// There is no room now.
+    pub fn admit_reply(
+        self: &Arc<Self>,
+        bytes: usize,
+        waited_ms: u64,
+        held: &mut dyn Held,
+    ) -> Result<Charge, Denial> {
+        if waited_ms >= REPLY_WAIT_MS_MAX {
+            return Err(Denial::Refuse);
+        }
+        let mut charge = Charge::new(Account::Connections, self);
+        match charge.reserve(bytes, Purpose::Reply, held) {
+            Ok(()) => Ok(charge),
+            // Earlier replies may leave.
+            Err(_) if bytes <= self.reply_room() + self.buffers_bytes() => Err(Denial::Wait),
+            Err(_) => Err(Denial::Refuse),
+        }
     }
 
     /// Lends memory to a reply whose buffers come and go, so that they evict nothing. Returns how long one of its parts may be.

@@ -121,6 +121,11 @@ fn take_or_wait(
             return Ok(());
         }
         let taken = is_turn.then(|| take(call, key));
+        if let Some(Err(error @ CommandError::ReplyNeeds(_))) = &taken
+            && call.keys.keeps_turn(error)
+        {
+            return Ok(());
+        }
         if let Some(ended @ (Ok(true) | Err(_))) = taken {
             call.keys.stop_waiting(keys);
             return ended.map(drop);

@@ -120,6 +120,8 @@ impl End {
         else {
             return Ok(false);
         };
+        // As a long command, a blocked client would have lost its turn.
+        call.require_offered_room(size.0)?;
         call.keys.expect_work(ranks.len())?;
         reserve_reply(call, key, size)?;
         begin(call.reply);

@@ -70,6 +70,7 @@ pub(super) fn reserve_reply(
     if bytes <= LEASED_BYTES_MIN {
         return Ok(());
     }
+    call.require_offered_room(bytes)?;
     call.keys
         .expect_bytes(bytes.saturating_add(count.saturating_mul(TEXT_WORK_BYTES)))?;
     call.keys
@@ -101,6 +102,7 @@ pub(super) fn with_room(
         let Some((bytes, count)) = room.lacking.take() else {
             return Ok(());
         };
+        call.require_offered_room(bytes)?;
         call.keys
             .reserve_for(key, call.reply.memory_for(bytes, count), Purpose::Reply)?;
         room.bytes_max = usize::MAX;

@@ -15,6 +15,7 @@ use fulmar_shard::Bug;
 use super::{Destination, Failure, Forward, Forwards, Reply, RequestId, Target};
 use crate::cluster::route::keys_or_empty;
 use crate::forward::node_request::NodeRequest;
+use crate::forward::reply_need::ReplyNeed;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::host::ConnectionId;
 use crate::wire::form::ReplyForm;
@@ -240,7 +241,11 @@ impl Forwards {
                 doubt.unasked.pop();
                 return self.ask_next(doubt, now);
             }
-            Some(Token::Bulk(_)) if Bug::IgnoresReceipts.is_on() => {
+            // A pop that has only asked for more room has had no effect.
+            Some(Token::Bulk(reply))
+                if doubt.write.may_get_offer && ReplyNeed::bytes_in(reply).is_some()
+                    || Bug::IgnoresReceipts.is_on() =>
+            {
                 doubt.unasked.pop();
                 return self.ask_next(doubt, now);
             }

@@ -1,8 +1,10 @@
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
 use fulmar_commands::table::CommandId;
+use fulmar_engine::Eviction;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{ForwardStatus, Part, Purpose, Status};
 use fulmar_protocol::resp::RespVersion;
+use fulmar_shard::{Budget, Denial};
 
 use super::{
     Destination, FORWARD_MS_MAX, Failure, Forward, Forwards, LINGER_MS, Reply, RequestId, Target,
@@ -10,6 +12,7 @@ use super::{
 use crate::host::ConnectionId;
 use crate::link::links::{Ended, LinkName, Remote};
 use crate::wire::form::ReplyForm;
+use crate::wire::output::Output;
 use crate::wire::pending::Pending;
 
 const NODE: NodeId = NodeId(1);
@@ -537,4 +540,31 @@ fn a_late_reply_answers_no_later_command() {
             .expect("it is the first");
         forwards.take_filled();
     }
+}
+
+#[test]
+fn a_pop_that_needs_more_room_reserves_it_before_it_is_sent_again() {
+    const BYTES: usize = 20 << 20;
+    let budget = Budget::new(16 << 20, 1, Eviction::Never);
+    let mut forwards = Forwards::new(1 << 20, 0);
+    for _ in 0..2 {
+        let mut pop = forward(0, false);
+        pop.destination.target = Target::Reply(Output::default().reserve());
+        pop.may_get_offer = true;
+        let id = insert(&mut forwards, pop);
+        let answer = format!("-NOROOM {BYTES}\r\n");
+        forwards
+            .handle_reply(id, answer.as_bytes(), true)
+            .expect("in step");
+    }
+    assert!(forwards.take_filled().is_empty());
+    forwards.check_integrity();
+    let mut pops = forwards.take_waiting();
+    let mut reserve = |index: usize, ms| pops[index].reserve_reply(&budget, Time(ms));
+    assert_eq!(reserve(0, 0), Ok(()));
+    assert_eq!(reserve(1, 0), Err(Denial::Wait));
+    assert_eq!(reserve(1, FORWARD_MS_MAX), Err(Denial::Refuse));
+    assert_eq!(budget.buffers_bytes(), BYTES);
+    drop(pops);
+    assert_eq!(budget.buffers_bytes(), 0);
 }

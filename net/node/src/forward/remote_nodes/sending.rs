@@ -1,12 +1,13 @@
 //! Writes forwarded commands to their links.
 
 use fulmar_cluster::{FormatLevel, Slot};
+use fulmar_protocol::CommandError;
 use fulmar_protocol::node::{
     ARGUMENTS_MAX, AS_USER, Encoder, Fence, ForwardHead, ForwardOptions, HOPS_MAX, Purpose,
     ReplyForm,
 };
 use fulmar_protocol::resp::RespVersion;
-use fulmar_shard::Bug;
+use fulmar_shard::{Budget, Bug, Denial};
 
 use super::RemoteNodes;
 use crate::forward::forwards::combining::Group;
@@ -31,6 +32,15 @@ impl RemoteNodes<'_> {
             return None;
         }
         let budget = self.budget;
+        match forward.reserve_reply(budget, self.now) {
+            Ok(()) => {}
+            Err(Denial::Wait) => return Some(forward),
+            Err(Denial::Refuse) => {
+                self.forwards.refuse(&forward, &CommandError::OutOfMemory);
+                return None;
+            }
+        }
+        let is_offer = forward.gets_offer() && self.format_level() >= FormatLevel::REPLY_OFFERS;
         let Some((id, head, writer)) = self.begin_frame(&mut forward) else {
             if forward.range.is_none()
                 && self
@@ -43,8 +53,8 @@ impl RemoteNodes<'_> {
             return Some(forward);
         };
         forward.args.with_argv(|argv| {
-            if forward.needs_reply_room(argv.args, budget) {
-                Encoder::new(writer).reply_room(budget.reply_room() as u64);
+            if is_offer || forward.needs_reply_room(argv.args, budget) {
+                announce_room(&forward, is_offer, budget, writer);
             }
             match &forward.user {
                 None => encode(writer, id.0, &head, argv.args),
@@ -183,5 +193,15 @@ impl RemoteNodes<'_> {
             .members
             .into_iter()
             .for_each(|member| self.send_or_keep(member));
+    }
+}
+
+/// Tells the owner how long the reply to the next command may be.
+fn announce_room(forward: &Forward, is_offer: bool, budget: &Budget, out: &mut Vec<u8>) {
+    let reserved_bytes = forward.reply_need.as_ref().map_or(0, |need| need.bytes());
+    let mut encoder = Encoder::new(out);
+    match is_offer {
+        true => encoder.reply_offer(budget.reply_offer().max(reserved_bytes) as u64),
+        false => encoder.reply_room(budget.reply_room().max(reserved_bytes) as u64),
     }
 }

@@ -23,7 +23,7 @@ use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::node::BLOCKED;
 use fulmar_protocol::resp::{Token, next_token};
 use fulmar_shard::Database;
-use fulmar_shard::{Outcome, Waiter};
+use fulmar_shard::{Denial, Outcome, Waiter};
 use smallvec::SmallVec;
 
 use crate::client::registry::Unblocking;
@@ -34,6 +34,7 @@ use crate::dispatch::waits::{Alarm, ClusterState};
 use crate::forward::forwards::{FORWARD_MS_MAX, Failure, Reply};
 use crate::forward::node_request::NodeRequest;
 use crate::forward::patience::LAST_CHANCE_MS;
+use crate::forward::reply_need::ReplyNeed;
 use crate::host::ConnectionId;
 use crate::request::place::Place;
 use crate::request::{Client, Context, Job, Request, Stage};
@@ -64,6 +65,8 @@ pub(crate) struct Blocked {
     refused_at: Time,
     /// The result of another node's attempt.
     result: Option<Result<Vec<u8>, Failure>>,
+    /// Set if the last attempt has found an element, but no room for its reply here.
+    reply_need: Option<Box<ReplyNeed>>,
 }
 
 struct Run {
@@ -134,6 +137,7 @@ impl Client {
             is_held_back: false,
             refused_at: Time(deadline).max(context.waits_since().plus_ms(FORWARD_MS_MAX)),
             result: None,
+            reply_need: None,
         };
         self.begin(Box::new(blocked), request.form);
         Ok(true)
@@ -224,6 +228,14 @@ impl Job for Blocked {
         };
         let run = &mut self.runs[index];
         let was_attempt = std::mem::replace(&mut run.state, State::Due) == State::Sent(part);
+        if was_attempt {
+            if let Reply::Bytes(bytes) = &reply
+                && let Some(bytes) = ReplyNeed::bytes_in(bytes)
+            {
+                return self.reply_need.get_or_insert_default().set(bytes);
+            }
+            self.reply_need = None;
+        }
         match reply {
             Reply::Bytes(bytes) if !was_attempt && bytes == b":0\r\n" => run.state = State::Empty,
             Reply::Bytes(bytes) if resolved_in(&bytes).is_some() => {
@@ -383,6 +395,14 @@ impl Blocked {
             return attempt;
         };
         context.require_room(1)?;
+        if let Some(need) = &mut self.reply_need {
+            let (budget, now) = (&context.dispatcher.process().budget, context.now());
+            match need.reserve(budget, context.tokens, now) {
+                Ok(()) => self.refused_at = self.refused_at.max(now.plus_ms(FORWARD_MS_MAX)),
+                Err(Denial::Wait) => return Err(Event::Memory.into()),
+                Err(Denial::Refuse) => return Err(CommandError::OutOfMemory.into()),
+            }
+        }
         let ticket = run.ticket(node, context);
         let command = Subcommand {
             node,
@@ -403,6 +423,8 @@ impl Blocked {
             .dispatcher
             .send_part(context.id, part, command, |forward| {
                 forward.database = client.state.database;
+                forward.may_get_offer = ReplyNeed::applies_to(spec, &args);
+                forward.reply_need = self.reply_need.as_mut().map(|need| need.hand_over());
                 if !self.has_waited {
                     forward.due_by(deadline);
                 }

@@ -1,0 +1,109 @@
+//! The memory for the long reply of a forwarded pop, which is reserved before anything is removed.
+//!
+//! ```text
+//! this node                                 the owner
+//!   offers 256 KiB, LPOP jobs 5      -->      -NOROOM 5000080     nothing was removed
+//!   reserves 5000080 bytes, or waits
+//!   offers these, LPOP jobs 5        -->      the elements
+//! ```
+//! A later command of the same client would overtake the second attempt. So a pop gets an offer only if its client waits for it.
+
+use std::sync::Arc;
+
+use fulmar_cluster::Time;
+use fulmar_commands::table::{CommandSpec, Group};
+use fulmar_protocol::command::number::parse_i64;
+use fulmar_protocol::node::BLOCKED;
+use fulmar_shard::{Budget, Charge, Denial, Held};
+
+/// What the owner has said that a reply needs.
+#[derive(Debug, Default)]
+pub(crate) struct ReplyNeed {
+    bytes: usize,
+    /// When the command first asked for memory.
+    since: Option<Time>,
+    /// The memory for the part of the reply that has yet to arrive.
+    charge: Option<Charge>,
+}
+
+impl ReplyNeed {
+    /// Whether a command is a pop that has done nothing at all if its reply has no room.
+    #[inline]
+    pub(crate) fn applies_to(spec: &CommandSpec, args: &[&[u8]]) -> bool {
+        matches!(
+            spec.group,
+            Group::List | Group::Set | Group::SortedSet | Group::Hash
+        ) && spec.is_write()
+            && spec.returns_data(args)
+    }
+
+    /// The bytes that an owner asks for, if that is its answer. A waiter that keeps its turn gets a status instead of the error.
+    pub(crate) fn bytes_in(reply: &[u8]) -> Option<usize> {
+        let text = match reply.split_first()? {
+            (b'-', text) => text,
+            (b'+', text) => text.strip_prefix(BLOCKED.as_bytes())?.trim_ascii_start(),
+            _ => return None,
+        };
+        let number = text.strip_prefix(b"NOROOM ")?.trim_ascii_end();
+        parse_i64(number)?.try_into().ok()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Takes the owner's answer. The time that the command has waited so far still counts.
+    pub(crate) fn set(&mut self, bytes: usize) {
+        (self.bytes, self.charge) = (bytes, None);
+    }
+
+    pub(crate) fn is_reserved(&self) -> bool {
+        self.charge.is_some()
+    }
+
+    /// # Errors
+    /// There is no room now.
+    pub(crate) fn reserve(
+        &mut self,
+        budget: &Arc<Budget>,
+        held: &mut dyn Held,
+        now: Time,
+    ) -> Result<(), Denial> {
+        let waited_ms = now.ms_since(*self.since.get_or_insert(now));
+        self.charge = Some(budget.admit_reply(self.bytes, waited_ms, held)?);
+        Ok(())
+    }
+
+    /// Moves the reservation to a job's next attempt.
+    pub(crate) fn hand_over(&mut self) -> Box<Self> {
+        Box::new(Self {
+            charge: self.charge.take(),
+            ..*self
+        })
+    }
+
+    /// These bytes are counted as a buffer from now on.
+    pub(super) fn note_arrived(&mut self, bytes: usize) {
+        if let Some(charge) = &mut self.charge {
+            charge.set(charge.bytes().saturating_sub(bytes));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fulmar_protocol::CommandError;
+
+    use super::{BLOCKED, ReplyNeed};
+
+    #[test]
+    fn both_answers_of_an_owner_are_understood_and_no_others() {
+        let text = CommandError::ReplyNeeds(5_000_080);
+        for reply in [format!("-{text}\r\n"), format!("+{BLOCKED} {text}\r\n")] {
+            assert_eq!(ReplyNeed::bytes_in(reply.as_bytes()), Some(5_000_080));
+        }
+        for reply in ["", "+BLOCKED 1\r\n", "-OOM 1\r\n", "$8\r\nNOROOM 1\r\n"] {
+            assert_eq!(ReplyNeed::bytes_in(reply.as_bytes()), None);
+        }
+    }
+}
