@@ -35,6 +35,9 @@ impl Cache {
         self.index.add_range(range);
         self.fit_budget();
         self.refill_reserve();
+        while self.slab.is_over() && !self.can_restore_reserve() && self.drop_flushed() {
+            self.fit_budget();
+        }
         let fits = !self.slab.is_over() || self.can_restore_reserve() || self.has_claim();
         if !fits {
             self.index.remove_range(range);
