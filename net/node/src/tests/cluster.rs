@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fulmar_cluster::{
-    ClusterId, Copies, Epoch, Incarnation, Member, NodeId, Range, Topology, Zone,
+    ClusterId, Copies, Epoch, FormatLevel, Incarnation, Member, NodeId, Range, Topology, Zone,
 };
 use fulmar_commands::server::ClusterMap;
 use fulmar_protocol::resp::RespVersion;
@@ -104,7 +104,7 @@ fn install(server: Server, view: ClusterView) -> Server {
 /// A node that has all ranges.
 fn only_member(unix_ms: i64) -> Server {
     let topology = Topology::founded(CLUSTER, topology().members()[0].clone(), 1);
-    let view = view_of(1, topology);
+    let view = view_of(1, topology.with_format_level(FormatLevel::NEWEST));
     install(Server::start(1, unix_ms, Some(NodeId(1))), view)
 }
 
