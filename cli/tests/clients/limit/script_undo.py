@@ -170,6 +170,17 @@ def a_copy_stays_if_its_source_is_gone_for_good(context):
 
 
 @check(timeout=60, **ONCE)
+def a_job_stays_if_the_key_that_is_gone_was_not_copied(context):
+    writes = commands_of("LPOP jobs; SUNIONSTORE all some none; DEL big", "")
+    with context.serve() as server, Connection(server.port) as link:
+        pipeline(link, [("RPUSH", "jobs", "job"), ("SADD", "some", 1), ("SETRANGE", "big", 900_000, "b")])
+        reply = link.call("EVAL", FAILING, 0, *(word for one in writes for word in (len(one), *one)))
+        require("not enough memory" in reply, f"it fails: {reply}")
+        found = pipeline(link, [("LLEN", "jobs"), ("SCARD", "some"), ("EXISTS", "all")])
+        require(found == [1, 1, 0], f"not undone: {found}")
+
+
+@check(timeout=60, **ONCE)
 def a_script_that_keeps_nothing_drains_a_full_server(context):
     for script in (
         "while redis.call('lpop', 'jobs') do end",

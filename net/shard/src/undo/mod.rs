@@ -22,6 +22,7 @@ use hashbrown::HashTable;
 
 use crate::change::effect::{ChangesEncoder, ElementChange};
 use crate::keyspace::expiry_of;
+use crate::{Now, Shard};
 
 /// The most records whose memory is kept for the next script.
 const IDLE_RECORDS_MAX: usize = 64;
@@ -85,6 +86,20 @@ enum Whole {
     OnFlash(Box<(Attributes, Location, Option<Vec<Pin>>)>),
     /// The changes that add all elements.
     Collection(CollectionType),
+}
+
+impl Shard {
+    /// Gives a key that is about to be copied an empty record. A later write to it then [overlaps](Recorded::overlaps),
+    /// so the copy is not undone once its source is gone for good.
+    pub fn save_source(&mut self, key: &Key<'_>, now: Now) {
+        let log = &mut self.undo_log;
+        if self.cache.peek(key, now.time).is_some() {
+            // The copy itself does not change the key.
+            let overlaps = log.recorded.overlaps;
+            log.select(&self.cache, key, now.time);
+            log.recorded.overlaps = overlaps;
+        }
+    }
 }
 
 impl UndoLog {

@@ -375,7 +375,7 @@ impl Caller<'_, '_, '_> {
             && self
                 .memory
                 .undo
-                .begin_write((spec, args), shard, self.shards);
+                .begin_write((spec, args), shard, self.shards, self.now);
         let shards: &mut dyn ShardSet = match &only {
             Some((shard, key)) => {
                 &mut Single::new(self.shards.tokens.shard(*shard), Some(key), &placement)

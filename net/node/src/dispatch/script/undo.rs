@@ -2,10 +2,10 @@
 //!
 //! Only what a script has received can be lost with its reply. So recording begins when it gets stored data, and the
 //! logs are bounded by how much of that it holds. A command that exceeds the bound by itself is final. So are all
-//! before it, if they have changed one of its keys, have copied a key, or exceed the bound together.
+//! before it, if they have changed or copied one of its keys, or exceed the bound together.
 
 use fulmar_commands::table::CommandSpec;
-use fulmar_shard::{Now, Shard, ShardIndex};
+use fulmar_shard::{Now, Shard, ShardIndex, ShardSet};
 
 use crate::dispatch::held_shards::HeldShards;
 
@@ -19,16 +19,8 @@ pub(super) struct Undo {
     /// 0 until the script has received stored data.
     bytes_max: usize,
     bytes: usize,
-    copies: Copies,
     /// The logs were cleared, so the script may have the only copy of something.
     pub(super) is_incomplete: bool,
-}
-
-/// Whether there are writes that make one key from others. A copy must not be undone once its source is gone for good.
-#[derive(Default)]
-struct Copies {
-    in_logs: bool,
-    in_present_write: bool,
 }
 
 impl Undo {
@@ -45,6 +37,7 @@ impl Undo {
         (spec, args): (&CommandSpec, &[&[u8]]),
         only: Option<ShardIndex>,
         shards: &mut HeldShards<'_, '_>,
+        now: Now,
     ) -> bool {
         let returns_data = spec.returns_data(args);
         if self.bytes_max == 0 && !returns_data {
@@ -53,10 +46,6 @@ impl Undo {
         if self.bytes > self.bytes_max.max(BASE_BYTES) {
             self.give_up(shards);
         }
-        self.copies.in_present_write = only.is_none()
-            && spec
-                .key_uses(args)
-                .any(|(_, access)| access.contains(&"RO"));
         // A pop removes no more than it has reserved for its reply.
         let room = if returns_data {
             usize::MAX
@@ -67,11 +56,18 @@ impl Undo {
             self.bytes -= shard.undo_log.bytes_count();
             shard.undo_log.open(room);
         });
+        if only.is_none() {
+            let sources = (spec.key_uses(args)).filter(|(_, access)| access.contains(&"RO"));
+            for (position, _) in sources {
+                let (shard, key) = shards.place(args[position]);
+                shards.tokens.shard(shard).save_source(&key, now);
+            }
+        }
         true
     }
 
     pub(super) fn end_write(&mut self, only: Option<ShardIndex>, shards: &mut HeldShards<'_, '_>) {
-        let (mut has_overflowed, mut overlaps) = (false, self.copies.in_logs);
+        let (mut has_overflowed, mut overlaps) = (false, false);
         for_each(only, shards, |shard| {
             let recorded = shard.undo_log.close();
             has_overflowed |= recorded.has_overflowed;
@@ -83,7 +79,6 @@ impl Undo {
             }
             self.bytes += shard.undo_log.bytes_count();
         });
-        self.copies.in_logs |= self.copies.in_present_write && !has_overflowed;
         if has_overflowed && overlaps {
             self.give_up(shards);
         }
@@ -98,7 +93,6 @@ impl Undo {
     #[inline]
     pub(super) fn commit(&mut self, shards: &mut HeldShards<'_, '_>) {
         if std::mem::take(&mut self.bytes) > 0 {
-            self.copies.in_logs = false;
             shards.tokens.for_each(|shard| shard.undo_log.clear());
         }
     }
