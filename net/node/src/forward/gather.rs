@@ -89,8 +89,6 @@ pub(crate) struct Gather {
     changed_rights: BTreeMap<usize, ChangedRights>,
     /// What the queue's CLIENT NO-TOUCH commands set, by their indexes.
     no_touch: BTreeMap<usize, bool>,
-    /// The index of each KEYS of the queue that several nodes execute, and the epoch in which it was divided.
-    lists: Vec<(usize, Epoch)>,
     /// So many of the first are not the client's, and their replies are left out.
     hidden_count: usize,
     /// So many of the first check watched keys. Their part goes first, so that nothing is executed if that fails.
@@ -125,7 +123,6 @@ impl Gather {
             commands: Vec::new(),
             changed_rights: BTreeMap::new(),
             no_touch: BTreeMap::new(),
-            lists: Vec::new(),
             hidden_count: 0,
             deciding_count: 0,
             is_for_one_node: false,
@@ -363,10 +360,8 @@ impl Gather {
         let mut pieces = std::mem::take(&mut self.unsent);
         pieces.sort_by_key(|piece| piece.label.command);
         // Keys may have moved to a member that has executed its share of a command on all keys.
-        let has_moved = self
-            .sent
-            .is_some_and(|(epoch, _)| epoch != view.topology().epoch());
-        if let (true, Some(first)) = (has_moved && !self.is_queue, pieces.first_mut())
+        if let (false, Some(first)) = (self.is_queue, pieces.first_mut())
+            && self.commands[0].is_outdated(view.topology().epoch())
             && std::mem::take(&mut first.label.is_bound)
         {
             self.commands[0].begin_again();
@@ -392,19 +387,13 @@ impl Gather {
                 {
                     whole.add(Vec::new(), encode(&CommandError::TryAgain));
                 }
-                _ if piece.label.is_bound => {
-                    whole.is_unsure |= has_moved;
-                    self.unsent.push(piece);
-                }
+                _ if piece.label.is_bound => self.unsent.push(piece),
                 _ if sole_owner.is_some() => {
                     piece.label.owner = sole_owner.unwrap_or(Owner::Own);
                     self.unsent.push(piece);
                 }
                 (Keys::All(_), _) => {
-                    if self.is_queue && whole.spec.id == CommandId::KEYS {
-                        self.lists
-                            .push((piece.label.command, view.topology().epoch()));
-                    }
+                    whole.divided_in = Some(view.topology().epoch());
                     self.unsent.extend(piece.for_each_member(view));
                 }
                 _ if is_together => {
@@ -621,14 +610,19 @@ impl Gather {
         }
     }
 
-    /// Once it is complete: each node has listed its keys in the epoch in which it was asked. Unless that was the same for all, keys
-    /// may be missing or repeated, and a queue can't begin again.
-    pub(crate) fn refuse_outdated_lists(&mut self, present: Epoch) {
-        for &(command, _) in self.lists.iter().filter(|(_, epoch)| *epoch != present) {
-            let error = CommandError::script(
-                "TRYAGAIN keys may have moved between nodes while they were listed",
-            );
-            self.commands[command].add(Vec::new(), encode(&error));
+    /// Once it is complete: each node has flushed or listed its keys in the epoch in which it was asked. Unless that was the same for
+    /// all, keys may have been missed or repeated, and a queue can't begin again.
+    pub(crate) fn refuse_outdated(&mut self, present: Epoch) {
+        let is_outdated = |whole: &&mut Whole| self.is_queue && whole.is_outdated(present);
+        for whole in self.commands.iter_mut().filter(is_outdated) {
+            let error = match whole.spec.id {
+                CommandId::KEYS => CommandError::script(
+                    "TRYAGAIN keys may have moved between nodes while they were listed",
+                ),
+                _ if whole.spec.is_write() => CommandError::OutcomeUnknown,
+                _ => continue,
+            };
+            whole.add(Vec::new(), encode(&error));
         }
     }
 

@@ -1,5 +1,6 @@
 //! Merges the replies to the pieces of one command, as its row says. They stay in the client's version of RESP.
 
+use fulmar_cluster::Epoch;
 use fulmar_commands::Combination;
 use fulmar_commands::table::{CommandSpec, Merge};
 use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token, next_value};
@@ -16,8 +17,8 @@ pub(super) struct Whole {
     replies: Vec<(Vec<usize>, Vec<u8>)>,
     /// A piece that has no reply here may have been executed.
     pub(super) may_be_begun: bool,
-    /// It is about all keys, and these have moved between its pieces.
-    pub(super) is_unsure: bool,
+    /// If it is about all keys: the epoch whose members have got its pieces.
+    pub(super) divided_in: Option<Epoch>,
     /// Set if its pieces read its keys one by one, and none has failed.
     pub(super) combined: Option<Box<Combination>>,
 }
@@ -28,7 +29,7 @@ impl Whole {
             spec,
             replies: Vec::new(),
             may_be_begun: false,
-            is_unsure: false,
+            divided_in: None,
             combined: None,
         }
     }
@@ -41,6 +42,11 @@ impl Whole {
         }
         self.combined = None;
         self.replies.push((places, reply));
+    }
+
+    /// Whether it is about all keys, and these may have moved between its pieces.
+    pub(super) fn is_outdated(&self, present: Epoch) -> bool {
+        self.divided_in.is_some_and(|epoch| epoch != present)
     }
 
     /// Forgets the replies, since all pieces are executed again.
@@ -68,8 +74,7 @@ impl Whole {
             .partition(|(_, reply)| reply.starts_with(b"-"));
         let unknown = encode(&CommandError::OutcomeUnknown);
         let is_begun = self.spec.is_write() && (self.may_be_begun || !others.is_empty());
-        let is_unknown = self.is_unsure && self.spec.is_write()
-            || errors.iter().any(|(_, error)| *error == unknown);
+        let is_unknown = errors.iter().any(|(_, error)| *error == unknown);
         let start = out.len();
         let merged = match (&errors[..], &others[..], self.spec.merge()) {
             _ if is_unknown => None,

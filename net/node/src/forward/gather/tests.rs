@@ -233,7 +233,23 @@ fn keys_in_a_queue_is_refused_if_the_topology_has_changed() {
         send(&mut gather, 0);
         gather.fill(1, bytes("*2 :1 *1 $1 a"));
         run_own(&mut gather, "*1 *1 $3 foo");
-        gather.refuse_outdated_lists(present);
+        gather.refuse_outdated(present);
+        assert!(reply(&mut gather, 0).starts_with(expected));
+    }
+}
+
+#[test]
+fn a_queued_flush_that_began_here_is_unknown_if_the_topology_has_changed() {
+    let epoch = view().topology().epoch();
+    for (present, expected) in [
+        (epoch, "*2 +OK :1"),
+        (epoch.next(), "*2 -ERR outcome is unknown"),
+    ] {
+        let mut gather = gather(true, &["FLUSHALL", "LPUSH a job"]);
+        run_own(&mut gather, "*1 +OK");
+        send(&mut gather, 0);
+        gather.fill(1, bytes("*2 +OK :1"));
+        gather.refuse_outdated(present);
         assert!(reply(&mut gather, 0).starts_with(expected));
     }
 }

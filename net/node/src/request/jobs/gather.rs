@@ -145,8 +145,7 @@ impl Gathering {
             !self.gather.has_parts_in_flight(),
             "nothing is executed after its reply"
         );
-        self.gather
-            .refuse_outdated_lists(context.dispatcher.epoch());
+        self.gather.refuse_outdated(context.dispatcher.epoch());
         let random = context.dispatcher.host().random();
         Ok(self.gather.reply((form.version(), random), &mut |error| {
             context.dispatcher.count_error(error);
