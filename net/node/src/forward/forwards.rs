@@ -927,7 +927,9 @@ impl Forwards {
     }
 
     /// Returns a command whose keys this node owns by now, to be executed here.
-    pub(crate) fn hand_back(&mut self, forward: Box<Forward>) {
+    pub(crate) fn hand_back(&mut self, mut forward: Box<Forward>) {
+        // It reserves for itself here, which must not count twice.
+        forward.reply_need = None;
         self.args_bytes -= forward.args.heap_bytes();
         self.filled.push(Filled {
             destination: forward.destination,

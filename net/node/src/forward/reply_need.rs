@@ -20,6 +20,8 @@ use fulmar_shard::{Budget, Charge, Denial, Held};
 #[derive(Debug, Default)]
 pub(crate) struct ReplyNeed {
     bytes: usize,
+    /// The reply was too long even for a reservation, so it may grow again.
+    has_grown: bool,
     /// When the command first asked for memory.
     since: Option<Time>,
     /// The memory for the part of the reply that has yet to arrive.
@@ -54,6 +56,7 @@ impl ReplyNeed {
 
     /// Takes the owner's answer. The time that the command has waited so far still counts.
     pub(crate) fn set(&mut self, bytes: usize) {
+        self.has_grown = (1..bytes).contains(&self.bytes);
         (self.bytes, self.charge) = (bytes, None);
     }
 
@@ -70,7 +73,13 @@ impl ReplyNeed {
         now: Time,
     ) -> Result<(), Denial> {
         let waited_ms = now.ms_since(*self.since.get_or_insert(now));
-        self.charge = Some(budget.admit_reply(self.bytes, waited_ms, held)?);
+        let mut admit = |bytes| budget.admit_reply(bytes, waited_ms, held);
+        // Otherwise a pop of all elements would never catch up with a fast writer.
+        let charge = match self.has_grown {
+            true => admit(self.bytes.saturating_mul(2)).or_else(|_| admit(self.bytes))?,
+            false => admit(self.bytes)?,
+        };
+        (self.bytes, self.charge) = (charge.bytes(), Some(charge));
         Ok(())
     }
 
@@ -92,9 +101,23 @@ impl ReplyNeed {
 
 #[cfg(test)]
 mod tests {
+    use fulmar_cluster::Time;
+    use fulmar_engine::Eviction;
     use fulmar_protocol::CommandError;
+    use fulmar_shard::Budget;
 
     use super::{BLOCKED, ReplyNeed};
+
+    #[test]
+    fn a_reply_that_grows_gets_room_to_spare_however_late() {
+        let budget = Budget::new(64 << 20, 1, Eviction::Never);
+        let mut need = ReplyNeed::default();
+        for (ms, asked, reserved) in [(0, 1 << 20, 1 << 20), (5_000, 2 << 20, 4 << 20)] {
+            need.set(asked);
+            assert_eq!(need.reserve(&budget, &mut (), Time(ms)), Ok(()));
+            assert_eq!([need.bytes(), budget.buffers_bytes()], [reserved; 2]);
+        }
+    }
 
     #[test]
     fn both_answers_of_an_owner_are_understood_and_no_others() {

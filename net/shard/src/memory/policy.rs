@@ -237,12 +237,10 @@ impl Budget {
         waited_ms: u64,
         held: &mut dyn Held,
     ) -> Result<Charge, Denial> {
-        if waited_ms >= REPLY_WAIT_MS_MAX {
-            return Err(Denial::Refuse);
-        }
         let mut charge = Charge::new(Account::Connections, self);
         match charge.reserve(bytes, Purpose::Reply, held) {
             Ok(()) => Ok(charge),
+            Err(_) if waited_ms >= REPLY_WAIT_MS_MAX => Err(Denial::Refuse),
             // Earlier replies may leave.
             Err(_) if bytes <= self.reply_room() + self.buffers_bytes() => Err(Denial::Wait),
             Err(_) => Err(Denial::Refuse),
