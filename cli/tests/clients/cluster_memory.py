@@ -172,6 +172,29 @@ def long_pops_at_the_same_moment_evict_little(context):
 
 
 @check(timeout=60, shards=(1,), only="fulmar")
+def a_blocked_pop_is_not_refused_for_elements_that_are_gone(context):
+    """Unread replies leave no room for the long elements that wake it. They are deleted while it waits for that."""
+    elements = [bytes(1_000_000)] * 5
+    with Cluster(context, 2, max_memory="64MiB", replicas=0, eviction="noeviction") as cluster, contextlib.ExitStack() as stack:
+        owner = cluster.owner_of("jobs")
+        (other,) = set(cluster.nodes) - {owner}
+        direct, worker = (stack.enter_context(node.connect(30)) for node in (owner, other))
+        tag, number = cluster.key_of(other), 0
+        while worker.call("SET", f"{{{tag}}}{number}", bytes(100_000)) == b"OK":
+            number += 1
+        while not direct.call("EXISTS", "jobs"):
+            idle = stack.enter_context(other.connect(30))
+            direct.call("RPUSH", "jobs", *elements)
+            idle.send(encode("LPOP", "jobs", 5))
+            require(select.select([idle.socket], [], [], 15)[0], "no reply")
+        direct.call("DEL", "jobs")
+        worker.send(encode("BLMPOP", 0, 1, "jobs", "LEFT", "COUNT", 5))
+        wait_until(lambda: other.info("clients")["blocked_clients"] == "1", 15, "a blocked client")
+        pipeline(direct, [("RPUSH", "jobs", *elements), ("DEL", "jobs"), ("RPUSH", "jobs", "short")])
+        require((reply := worker.reply()) == [b"jobs", [b"short"]], f"{reply!s:.80}")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
 def a_pop_that_is_sent_again_keeps_its_place(context):
     """A long pop is forwarded twice. Neither its client's next command nor a later blocked client overtakes it."""
     first, second = b"1" * 2_000_000, b"2" * 2_000_000

@@ -22,6 +22,7 @@ pub(crate) struct ReplyNeed {
     bytes: usize,
     /// The reply was too long even for a reservation, so it may grow again.
     has_grown: bool,
+    was_refused: bool,
     /// When the command first asked for memory.
     since: Option<Time>,
     /// The memory for the part of the reply that has yet to arrive.
@@ -83,12 +84,17 @@ impl ReplyNeed {
         Ok(())
     }
 
-    /// Moves the reservation to a job's next attempt.
-    pub(crate) fn hand_over(&mut self) -> Box<Self> {
-        Box::new(Self {
-            charge: self.charge.take(),
+    /// Notes that it gets no memory; true the first time.
+    pub(crate) fn note_refused(&mut self) -> bool {
+        !std::mem::replace(&mut self.was_refused, true)
+    }
+
+    /// Moves the reservation, if there is one, to a job's next attempt.
+    pub(crate) fn hand_over(&mut self) -> Option<Box<Self>> {
+        Some(Box::new(Self {
+            charge: Some(self.charge.take()?),
             ..*self
-        })
+        }))
     }
 
     /// These bytes are counted as a buffer from now on.

@@ -398,10 +398,13 @@ impl Blocked {
         if let Some(need) = &mut self.reply_need {
             let (budget, now) = (&context.dispatcher.process().budget, context.now());
             match need.reserve(budget, context.tokens, now) {
-                Ok(()) => self.refused_at = self.refused_at.max(now.plus_ms(FORWARD_MS_MAX)),
+                Ok(()) => {}
                 Err(Denial::Wait) => return Err(Event::Memory.into()),
+                // It looks once more, since another client may have taken those elements.
+                Err(Denial::Refuse) if need.note_refused() => {}
                 Err(Denial::Refuse) => return Err(CommandError::OutOfMemory.into()),
             }
+            self.refused_at = self.refused_at.max(now.plus_ms(FORWARD_MS_MAX));
         }
         let ticket = run.ticket(node, context);
         let command = Subcommand {
@@ -424,7 +427,7 @@ impl Blocked {
             .send_part(context.id, part, command, |forward| {
                 forward.database = client.state.database;
                 forward.may_get_offer = ReplyNeed::applies_to(spec, &args);
-                forward.reply_need = self.reply_need.as_mut().map(|need| need.hand_over());
+                forward.reply_need = self.reply_need.as_mut().and_then(|need| need.hand_over());
                 if !self.has_waited {
                     forward.due_by(deadline);
                 }
