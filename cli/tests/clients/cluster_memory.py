@@ -214,6 +214,9 @@ def a_pop_that_is_sent_again_keeps_its_place(context):
         links[0].send(encode("LPOP", "jobs"))
         links[0].send(encode("LLEN", "jobs"))
         require([links[0].reply(), links[0].reply()] == [first, 1], "the pop was overtaken")
+        direct.call("RPUSH", "jobs", first)
+        require(links[1].call("RPOP", "jobs") == first, "it has got another element")
+        require("failed_calls=0" in owner.info("commandstats")["cmdstat_rpop"], "the first attempt counts as a failure")
 
 
 if __name__ == "__main__":

@@ -86,7 +86,11 @@ fn fail(error: CommandError, shards: &mut dyn ShardSet, reply: &mut dyn ValueSin
         shards.note_shortage();
     }
     reply.error(&error);
-    Outcome::Failed
+    match error {
+        // Its sender tries again, and no client sees an error.
+        CommandError::ReplyNeeds(_) => Outcome::Done,
+        _ => Outcome::Failed,
+    }
 }
 
 #[inline(never)]
