@@ -219,6 +219,23 @@ def a_pop_that_is_sent_again_keeps_its_place(context):
         require("failed_calls=0" in owner.info("commandstats")["cmdstat_rpop"], "the first attempt counts as a failure")
 
 
+@check(timeout=60, shards=(1,), only="fulmar", alone=True)
+def a_long_command_and_a_long_reply_pass_each_other(context):
+    """Each is more than the sockets between two nodes hold, so one node has to read while it still sends."""
+    value = bytes(48 << 20)
+    with Cluster(context, 2, max_memory="512MiB", replicas=0) as cluster:
+        owner = cluster.owner_of("tag")
+        (other,) = set(cluster.nodes) - {owner}
+        with other.connect(30) as link:
+            link.ok("SET", "{tag}old", value)
+            commands = encode("GET", "{tag}old") + encode("SET", "{tag}new", value)
+            owner.pause()
+            link.send(commands)
+            owner.resume()
+            replies = [link.reply(), link.reply()]
+            require(replies == [value, b"OK"], f"{[reply[:80] for reply in replies]}")
+
+
 if __name__ == "__main__":
     import run
     sys.exit(run.main(module="cluster_memory"))

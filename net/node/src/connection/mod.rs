@@ -416,7 +416,12 @@ impl Connection {
 
     fn is_full(&self) -> bool {
         let is_long = self.unsent_bytes() >= OUTPUT_BYTES_MAX + self.more_bytes();
-        (is_long || self.output.is_delayed()) && !self.output.is_held
+        (is_long && self.answers_input() || self.output.is_delayed()) && !self.output.is_held
+    }
+
+    /// Whether its input makes its output grow. If not, it has to read on: the other end may read only once it has sent.
+    fn answers_input(&self) -> bool {
+        !matches!(self.session, Session::OutboundNode(_) | Session::Relay(_))
     }
 
     /// For a client that sends first, commands are kept unexecuted while they are shorter than their replies
