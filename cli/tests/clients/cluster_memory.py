@@ -236,6 +236,46 @@ def a_long_command_and_a_long_reply_pass_each_other(context):
             require(replies == [value, b"OK"], f"{[reply[:80] for reply in replies]}")
 
 
+@check(timeout=90, shards=(1,), only="fulmar", alone=True)
+def long_replies_to_writes_wait_for_their_readers(context):
+    """They could reach the full node that forwards them much faster than its clients read them."""
+    keys, element = [f"{{tag}}{number}" for number in range(12)], bytes(1_000_000)
+    with Cluster(context, 2, max_memory="32MiB", replicas=0) as cluster, contextlib.ExitStack() as stack:
+        owner = cluster.owner_of("tag")
+        (other,) = set(cluster.nodes) - {owner}
+        direct, plain = (stack.enter_context(node.connect(30)) for node in (owner, other))
+        direct.ok("CONFIG", "SET", "maxmemory", "256mb")
+        own = by_owner(cluster, [b"page:%d" % number for number in range(8_000)])[other]
+        for name, commands_for in {
+            "a pipeline": lambda key: [("LPOP", key, 5), ("LPOP", key)],
+            "a transaction": lambda key: [("MULTI",), ("LPOP", key, 5), ("EXEC",)],
+            "a script": lambda key: [("EVAL", "return redis.call('LPOP', KEYS[1], 5)", 1, key)],
+            "GETDEL": lambda key: [("GETDEL", key)],
+        }.items():
+            for start in range(0, len(own), 100):
+                pipeline(plain, [("SET", key, bytes(10_000)) for key in own[start : start + 100]])
+            for key in keys:
+                direct.ok(*(("SET", key, element * 5) if name == "GETDEL" else ("RPUSH", key, *[element] * 5)))
+            before = plain.call("EXISTS", *own)
+            links = {link.socket: link for link in (stack.enter_context(other.connect(30)) for _ in keys)}
+            for key, link in zip(keys, links.values()):
+                link.send(b"".join(encode(*command) for command in commands_for(key)))
+            while links:
+                ready = select.select(list(links), [], [], 30)[0]
+                require(ready, f"{name}: no reply")
+                link = links[ready[0]]
+                link.fill()
+                # The replies before that of EXEC come at once.
+                if len(link.buffer) > len(b"+OK\r\n+QUEUED\r\n"):
+                    time.sleep(0.04)
+                    replies = [link.frame() for _ in commands_for("")]
+                    require(sum(map(len, replies)) > 5 * len(element), f"{name}: {[one[:80] for one in replies]}")
+                    del links[link.socket]
+            after = plain.call("EXISTS", *own)
+            context.note(f"{name}: {after} of {before} keys are left")
+            require(after > before / 3, f"{name}: {after} of {before} keys are left")
+
+
 if __name__ == "__main__":
     import run
     sys.exit(run.main(module="cluster_memory"))

@@ -57,6 +57,8 @@ pub(crate) const FORWARD_MS_MAX: u64 = 2_800;
 pub(crate) const DEFERRED_MS_MAX: u64 = 2_500;
 /// How long a client still waits when that node is no longer busy. It is enough for a failover.
 const AFTER_BUSY_MS: u64 = 1_000;
+/// The reply to an older command does not pause its link. So pauses delay no command for longer.
+const PAUSED_MS_MAX: u64 = 1_000;
 /// A command that was not executed is tried again after a random time between these two, or earlier if
 /// something changes.
 const RETRY_MS_MIN: u64 = 20;
@@ -376,6 +378,11 @@ impl Forward {
             Some(spec) if spec.has_one_key && spec.group == Group::String => Input::NodeData,
             _ => Input::ReadReply,
         }
+    }
+
+    /// Whether its reply may wait in the link for memory. A node that has left would not keep it.
+    pub(crate) fn may_pause_link(&self, now: Time) -> bool {
+        self.may_write() && self.answer_by.is_none() && now.ms_since(self.sent_at) < PAUSED_MS_MAX
     }
 
     /// Its node was lost, so no reply is expected any more.
@@ -955,6 +962,15 @@ impl Forwards {
             .filter(|one| busy.iter().any(|&(node, _)| node == one.node));
         for forward in sent.chain(unsent) {
             forward.busy_until = forward.busy_until.max(now.plus_ms(AFTER_BUSY_MS));
+        }
+    }
+
+    /// Gives the commands for a node the time that they may lose, since this core pauses its link.
+    pub(crate) fn allow_pauses(&mut self, node: NodeId) {
+        let all = sent_in_mut(&mut self.places).chain(&mut self.waiting);
+        for forward in all.filter(|one| one.node == node) {
+            let until = forward.deadline.plus_ms(PAUSED_MS_MAX);
+            forward.busy_until = forward.busy_until.max(until);
         }
     }
 

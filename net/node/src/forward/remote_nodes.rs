@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use fulmar_cluster::{Epoch, FormatLevel, NodeId, ShardIndex, Time};
 use fulmar_protocol::node::{OutOfStep, Part, Purpose, Reply, Status};
-use fulmar_shard::{Budget, Bug};
+use fulmar_shard::{Budget, Bug, Now};
 
 use super::forwards::{
     Destination, FORWARD_MS_MAX, Failure, Filled, Forward, ForwardCounts, Forwards, RequestId,
@@ -43,6 +43,8 @@ pub(crate) struct RemoteNodes<'n> {
     /// Connections between other nodes that go through this one.
     pub(crate) relays: Relays,
     forwards: Forwards,
+    /// The nodes whose links were paused since the last tick.
+    paused: Vec<NodeId>,
     patience: Patience,
     now: Time,
     /// The view or a link has changed, so waiting commands may be sent.
@@ -88,6 +90,7 @@ impl<'n> RemoteNodes<'n> {
             broken_connections: Vec::new(),
             relays: Relays::default(),
             forwards: Forwards::new((shard_bytes / 8).clamp(1 << 20, bytes_max), random),
+            paused: Vec::new(),
             patience: Patience::default(),
             now: Time(0),
             has_changed: false,
@@ -298,6 +301,9 @@ impl<'n> RemoteNodes<'n> {
             let slow: Vec<_> = reached.filter(|&(node, _)| self.is_slow(node)).collect();
             self.forwards.wait_for(&slow, self.now);
         }
+        for node in self.paused.drain(..) {
+            self.forwards.allow_pauses(node);
+        }
         self.forwards.expire(self.now);
         let view = self.view.get();
         self.links.start_detours(self.now, || {
@@ -478,6 +484,25 @@ impl<'n> RemoteNodes<'n> {
     /// The command whose client waits for the reply of which this is a part.
     pub(crate) fn awaiting(&mut self, part: &Part<'_>) -> Option<&Forward> {
         self.forwards.sent(RequestId(part.stream))
+    }
+
+    /// Whether the link pauses before this part, until earlier replies have left. `since` is the link's state for that.
+    pub(crate) fn pauses_before(
+        &mut self,
+        part: &Part<'_>,
+        since: &mut Option<fulmar_engine::Time>,
+        now: Now,
+    ) -> bool {
+        if let Some(forward) = self.forwards.sent(RequestId(part.stream))
+            && forward.may_pause_link(self.now)
+            && self.budget.delays_write_reply(since, now.time)
+        {
+            if !self.paused.contains(&forward.node) {
+                self.paused.push(forward.node);
+            }
+            return true;
+        }
+        false
     }
 
     /// There is no memory for that reply.

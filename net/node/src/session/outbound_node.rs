@@ -9,7 +9,7 @@ use fulmar_shard::Transit;
 
 use super::stop::{Served, Stop, stop_for};
 use crate::dispatch::Dispatcher;
-use crate::dispatch::halt::Halt;
+use crate::dispatch::halt::{Event, Halt};
 use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::{ConnectionId, Host};
 use crate::link::greeting::{Greeter, Refusal};
@@ -34,6 +34,8 @@ pub(crate) struct OutboundNodeSession {
     /// One side has refused the other.
     is_refused: bool,
     transit: Transit,
+    /// Since when too many replies have waited for their clients.
+    paused_since: Option<fulmar_engine::Time>,
     /// Length of the incomplete frame in the input; 0 if there is none.
     pub(crate) needed_bytes: usize,
 }
@@ -49,6 +51,7 @@ impl OutboundNodeSession {
             is_open: false,
             is_refused: false,
             transit: Transit::default(),
+            paused_since: None,
             needed_bytes: 0,
         }
     }
@@ -70,7 +73,7 @@ impl OutboundNodeSession {
     }
 
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
-        let (id, mut consumed) = (context.id, 0);
+        let (id, now, mut consumed) = (context.id, context.dispatcher.now(), 0);
         context
             .dispatcher
             .nodes_mut()
@@ -95,7 +98,11 @@ impl OutboundNodeSession {
                         && let Some(nodes) = context.dispatcher.nodes_mut()
                         && let Some(kind) = nodes.awaiting(part).map(|one| one.kind_of_reply())
                     {
-                        match context.make_room(kind, part.bytes.len(), &mut self.transit) {
+                        let room = match nodes.pauses_before(part, &mut self.paused_since, now) {
+                            true => Err(Event::Memory.into()),
+                            false => context.make_room(kind, part.bytes.len(), &mut self.transit),
+                        };
+                        match room {
                             Ok(()) => {}
                             Err(Halt::Wait(event)) => {
                                 return Served {

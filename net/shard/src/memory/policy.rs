@@ -393,6 +393,24 @@ impl Budget {
         Err(self.wait(transit, TURN_MS, now))
     }
 
+    /// Whether a link pauses before the next part of a write's reply, so that earlier replies leave first. `since` is when it
+    /// found too many of them. It pauses for these only once, since their clients may not read at all.
+    ///
+    /// [`admit`](Self::admit) would not make it wait while there are items: they make room for each part that it admits.
+    pub fn delays_write_reply(&self, since: &mut Option<Time>, now: Time) -> bool {
+        let loan = self.loan_bytes_max();
+        let unread_max = (self.limit() / REPLY_DIVISOR).max(loan / 2);
+        // The margin is for what a link still receives when it pauses.
+        if self.bytes_of(Account::Messages) <= unread_max
+            || self.obtainable_bytes(0) >= loan.cast_signed()
+        {
+            *since = None;
+            return false;
+        }
+        self.lend(loan);
+        now.0 < since.get_or_insert(now).0 + TURN_MS
+    }
+
     /// While much is in transit, clients take turns: if all went on, none might get to its end.
     fn admit_command(
         &self,

@@ -151,6 +151,24 @@ fn clients_take_turns_while_much_is_in_transit_and_wait_for_five_seconds() {
 }
 
 #[test]
+fn a_full_node_pauses_a_link_once_for_the_same_unread_replies() {
+    let (budget, mut since) = (Budget::new(64 << 20, 1, Eviction::Lru), None);
+    let mut delays = |ms| budget.delays_write_reply(&mut since, Time(ms));
+    let mut unread = Charge::new(Account::Messages, &budget);
+    unread.set(20 << 20);
+    assert!(!delays(0), "much is free");
+    // As if the items had made room for the replies.
+    budget.free.store(0, Relaxed);
+    let delayed = [0, 199, 200, 900].map(&mut delays);
+    assert_eq!(delayed, [true, true, false, false]);
+    unread.set(0);
+    budget.free.store(0, Relaxed);
+    assert!(!delays(900), "one reply always goes on");
+    unread.set(5 << 20);
+    assert!(delays(900));
+}
+
+#[test]
 fn a_full_node_admits_some_clients_and_keeps_the_place_of_one_that_leaves() {
     let budget = Budget::new(64 << 20, 1, Eviction::Never);
     let mut clients = Vec::from_iter((0..8).map(|_| budget.admit_client(1 << 20)));

@@ -7,7 +7,8 @@ use fulmar_protocol::resp::RespVersion;
 use fulmar_shard::{Budget, Denial};
 
 use super::{
-    Destination, FORWARD_MS_MAX, Failure, Forward, Forwards, LINGER_MS, Reply, RequestId, Target,
+    Destination, FORWARD_MS_MAX, Failure, Forward, Forwards, LINGER_MS, PAUSED_MS_MAX, Reply,
+    RequestId, Target,
 };
 use crate::host::ConnectionId;
 use crate::link::links::{Ended, LinkName, Remote};
@@ -540,6 +541,22 @@ fn a_late_reply_answers_no_later_command() {
             .expect("it is the first");
         forwards.take_filled();
     }
+}
+
+#[test]
+fn pauses_of_a_link_are_bounded_and_count_for_no_deadline() {
+    let mut forwards = Forwards::new(1 << 20, 0);
+    let mut write = forward(0, false);
+    write.id = Some(CommandId::named("getdel"));
+    let may_pause = [PAUSED_MS_MAX - 1, PAUSED_MS_MAX].map(|ms| write.may_pause_link(Time(ms)));
+    assert_eq!(may_pause, [true, false]);
+    insert(&mut forwards, write);
+    forwards.allow_pauses(NODE);
+    forwards.allow_pauses(NODE);
+    forwards.expire(Time(FORWARD_MS_MAX + PAUSED_MS_MAX - 1));
+    assert_eq!(filled(&mut forwards), []);
+    forwards.expire(Time(FORWARD_MS_MAX + PAUSED_MS_MAX));
+    assert_eq!(filled(&mut forwards), [(0, Err(Failure::Unknown))]);
 }
 
 #[test]
