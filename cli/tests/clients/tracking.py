@@ -359,9 +359,8 @@ def in_a_cluster(context):
         keepers = {node: Keeper(node.port) for node in cluster.nodes}
         for node, keeper in keepers.items():
             keeper.read(KEYS)
-            # The PING reply follows the invalidations for these reads.
-            keeper.send([None], [("PING",)])
             own = [key for key in KEYS if cluster.owner_of(key) == node]
+            wait_until(lambda one=keeper, own=own: one.listen(0) or set(one.values) <= set(own), 10, "foreign keys are invalidated")
             require(sorted(keeper.values) == sorted(own), f"{node}: {sorted(keeper.values)} kept, it owns {own}")
         write("2")
         for keeper in keepers.values():
