@@ -16,7 +16,7 @@ import os
 import shutil
 import subprocess
 
-from harness import LIBC, Skip, require
+from harness import LIBC, CheckFailed, Skip, require
 
 CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
 MS_REC, MS_PRIVATE = 0x4000, 0x40000
@@ -102,6 +102,14 @@ class Network:
         """Drops only TCP from `sender` to `receiver`, as a firewall may. Replaces the receiver's other faults."""
         self.losses[receiver] = {}
         self._apply(receiver, {f"{self.address(sender)} ip protocol tcp": 1})
+
+    def slow_down(self, sender, rate):
+        """Limits all that `sender` sends to a rate such as `50mbit`."""
+        try:
+            run(*self.wrapper(sender), "tc", "qdisc", "replace", "dev", "eth0", "root", "tbf", "rate", rate,
+                "burst", "256k", "latency", "30ms")
+        except CheckFailed as error:
+            raise Skip(f"no traffic shaping here: {error}") from None
 
     def _apply(self, receiver, losses):
         """Atomically replaces the rules in the receiver's namespace."""

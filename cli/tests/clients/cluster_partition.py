@@ -254,6 +254,21 @@ def one_broken_pair(context):
         cluster.verify()
 
 
+@check(timeout=90, shards=(1,), only="fulmar")
+def a_slow_transfer_does_not_time_out(context):
+    """The command, and then the reply, takes 4 s to cross the network: longer than a silent node is waited for."""
+    network, element = Network(), bytes(24 << 20)
+    with Cluster(context, 2, network=network, max_memory="512MiB", replicas=0) as cluster:
+        asked, owner = cluster.nodes
+        [key] = keys_of(cluster, [owner], 1, b"far")
+        with asked.connect(30) as link:
+            network.slow_down(asked.index, "50mbit")
+            link.ok("RPUSH", key, element)
+            network.slow_down(asked.index, "10gbit")
+            network.slow_down(owner.index, "50mbit")
+            require(link.ok("LPOP", key) == element, "another element")
+
+
 @check(timeout=60, shards=(1,), only="fulmar")
 def order_when_a_detour_ends(context):
     """Commands on the direct link don't overtake the same client's commands still queued at a slow relay."""

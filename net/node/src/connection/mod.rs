@@ -561,6 +561,17 @@ impl Connection {
         self.socket.delivery()
     }
 
+    /// How many bytes the other node has received, if this is a link for commands and much is still unsent.
+    pub(crate) fn long_send_progress(&self) -> Option<u64> {
+        let is_for_commands = match &self.session {
+            Session::InboundNode(session) => session.is_for_commands(),
+            Session::OutboundNode(session) => session.is_for_commands(),
+            _ => false,
+        };
+        (is_for_commands && self.unsent_bytes() >= OUTPUT_BYTES_MAX).then_some(())?;
+        Some(self.delivery()?.acknowledged_bytes)
+    }
+
     pub(crate) fn set_send_timeout(&self, ms: u64) {
         self.socket.set_send_timeout(ms);
     }

@@ -25,7 +25,7 @@ pub(super) struct CoreWatch {
     /// The cores' counts at the last check. Times would not do, since a core's clock stands still during a turn.
     backlogs: u64,
     hold_backs: u64,
-    /// The last checks at which commands were waiting for a core, and for a core or for replicas.
+    /// The last checks at which commands were waiting for a core, and for a core, for replicas or for the network.
     backlog_at: Option<Time>,
     waiting_at: Option<Time>,
     /// The last announcement said that this node has too much work.

@@ -158,6 +158,26 @@ impl<B: Backend> Core<'_, B> {
             None => false,
         });
         self.inbound = inbound;
+        self.watch_long_sends();
+    }
+
+    /// The node is busy while commands or replies queue up on a link that keeps delivering them. Otherwise a
+    /// command would time out in the middle of its transfer, and a pop would lose its elements.
+    fn watch_long_sends(&mut self) {
+        let Some(nodes) = self.dispatcher.nodes() else {
+            return;
+        };
+        let links = nodes.connections().chain(self.inbound.iter().copied());
+        let sends = links
+            .filter_map(|id| Some((id, self.connections.get_mut(id)?.long_send_progress()?)))
+            .collect();
+        let before = std::mem::replace(&mut self.long_sends, sends);
+        let has_advanced = |&(id, bytes): &(ConnectionId, u64)| {
+            (before.iter()).any(|&(other, earlier)| other == id && earlier < bytes)
+        };
+        if self.long_sends.iter().any(has_advanced) {
+            self.dispatcher.report_held_back();
+        }
     }
 
     // --- links ---

@@ -152,6 +152,8 @@ pub struct Core<'n, B> {
     reads_count: u64,
     /// Connections that other nodes have opened.
     inbound: Vec<ConnectionId>,
+    /// The links that had much to send at the last tick, and how many of their bytes had arrived.
+    long_sends: Vec<(ConnectionId, u64)>,
     /// The coordinator and membership, if this is the control thread.
     control: Option<Box<Control<'n>>>,
     /// The version of the users that all connections have applied.
@@ -210,6 +212,7 @@ impl<'n, B: Backend> Core<'n, B> {
             moving: Vec::new(),
             reads_count: 0,
             inbound: Vec::new(),
+            long_sends: Vec::new(),
             control,
             users_generation: process.access.generation(),
             idle_check_at: 0,

@@ -174,7 +174,7 @@ impl Dispatcher<'_> {
         saved
     }
 
-    /// Tells the control thread that writes are waiting for replicas.
+    /// Tells the control thread that commands are waiting for replicas or for the network.
     pub(crate) fn report_held_back(&self) {
         self.counters().hold_backs.add(1);
     }

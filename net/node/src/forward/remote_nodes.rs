@@ -550,6 +550,11 @@ impl<'n> RemoteNodes<'n> {
 
     // --- links ---
 
+    /// The connections of all links.
+    pub(crate) fn connections(&self) -> impl Iterator<Item = ConnectionId> {
+        self.links.connections()
+    }
+
     /// The buffer for the coordinator's messages to another node; `None` while this can't be reached, or if
     /// too much is waiting.
     pub(crate) fn control_writer(&mut self, remote: Remote) -> Option<&mut Vec<u8>> {

@@ -184,6 +184,11 @@ pub(crate) struct Links {
 }
 
 impl Links {
+    /// The connections of all links.
+    pub(crate) fn connections(&self) -> impl Iterator<Item = ConnectionId> {
+        (self.links.iter()).filter_map(|link| Some(link.connection()?.0))
+    }
+
     /// The nodes to which a link for this purpose is open, and delivers what is sent; each with that link's relay.
     pub(crate) fn reached(
         &self,

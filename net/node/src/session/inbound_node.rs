@@ -139,6 +139,10 @@ impl InboundNodeSession {
         matches!(self.phase, Phase::Open(_))
     }
 
+    pub(crate) fn is_for_commands(&self) -> bool {
+        self.generation.is_some()
+    }
+
     /// Whether the other node has been silent for too long.
     pub(crate) fn is_overdue(&self, nodes: &RemoteNodes<'_>) -> bool {
         match &self.phase {

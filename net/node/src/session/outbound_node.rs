@@ -56,6 +56,10 @@ impl OutboundNodeSession {
         }
     }
 
+    pub(crate) fn is_for_commands(&self) -> bool {
+        self.name.purpose == Purpose::Forward
+    }
+
     /// Writes Hello.
     pub(crate) fn greet(&mut self, nodes: &RemoteNodes<'_>, out: &mut Vec<u8>) {
         let challenge = self.challenges[usize::from(self.is_relayed)];

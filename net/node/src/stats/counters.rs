@@ -27,7 +27,7 @@ pub(crate) struct Counters {
     pub(crate) backlogs: Counter,
     /// Its long commands and scripts that have not ended.
     pub(crate) long_commands: Counter,
-    /// How often writes have had to wait for replicas.
+    /// How often commands have had to wait for replicas or for the network.
     pub(crate) hold_backs: Counter,
     /// A gauge of the control thread: 1 while it runs late, or members answer late.
     pub(crate) has_late_heartbeats: Counter,
