@@ -269,6 +269,21 @@ def a_slow_transfer_does_not_time_out(context):
             require(link.ok("LPOP", key) == element, "another element")
 
 
+@check(timeout=90, shards=(1,), only="fulmar")
+def a_slow_reply_keeps_its_detour(context):
+    """The node that receives it sends nothing for 8 s, which its relay must not take for silence."""
+    network, element = Network(), bytes(48 << 20)
+    with Cluster(context, 3, network=network, max_memory="512MiB", replicas=0) as cluster:
+        asked, _, owner = cluster.nodes
+        [key] = keys_of(cluster, [owner], 1, b"far")
+        with asked.connect(30) as link, owner.connect(30) as direct:
+            direct.ok("RPUSH", key, element)
+            network.block_tcp(asked.index, owner.index)
+            wait_until(lambda: link.call("LLEN", key) == 1 and detours_of(asked), 10, "a detour")
+            network.slow_down(owner.index, "50mbit")
+            require(link.ok("LPOP", key) == element, "another element")
+
+
 @check(timeout=60, shards=(1,), only="fulmar")
 def order_when_a_detour_ends(context):
     """Commands on the direct link don't overtake the same client's commands still queued at a slow relay."""

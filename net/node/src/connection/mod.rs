@@ -588,8 +588,13 @@ impl Connection {
     }
 
     /// Takes frames to send, unless others are being sent. Returns how many bytes are being sent then.
-    pub(crate) fn take_frames(&mut self, frames: &mut Vec<u8>) -> usize {
+    pub(crate) fn take_frames(&mut self, frames: &mut Vec<u8>, now: Time) -> usize {
         if !self.is_sending() {
+            if let Session::Relay(session) = &mut self.session
+                && !frames.is_empty()
+            {
+                session.note_sending(now);
+            }
             let out = self.output.writer();
             if out.is_empty() {
                 std::mem::swap(out, frames);

@@ -287,6 +287,7 @@ impl<B: Backend> Core<'_, B> {
     }
 
     fn flush_links(&mut self) {
+        let now = self.dispatcher.now().time;
         let Some(nodes) = self.dispatcher.nodes_mut() else {
             return;
         };
@@ -298,7 +299,7 @@ impl<B: Backend> Core<'_, B> {
             if !frames.is_empty() && !connection.is_sending() {
                 flushed.push(id);
             }
-            connection.take_frames(frames)
+            connection.take_frames(frames, now)
         });
         for id in flushed {
             self.follow(id, Progress::Idle);

@@ -12,16 +12,21 @@ const SILENT_MS_MAX: u64 = 5_000;
 
 /// The state of such an end.
 pub(crate) struct RelaySession {
-    heard_at: Time,
+    active_at: Time,
 }
 
 impl RelaySession {
     pub(crate) fn new(now: Time) -> Self {
-        Self { heard_at: now }
+        Self { active_at: now }
+    }
+
+    /// Its node does not ping while it receives, so a long reply has to keep this end open.
+    pub(crate) fn note_sending(&mut self, now: Time) {
+        self.active_at = now;
     }
 
     pub(crate) fn is_overdue(&self, now: Time) -> bool {
-        now.0.saturating_sub(self.heard_at.0) >= SILENT_MS_MAX
+        now.0.saturating_sub(self.active_at.0) >= SILENT_MS_MAX
     }
 
     pub(crate) fn serve(
@@ -30,7 +35,7 @@ impl RelaySession {
         input: &[u8],
         dispatcher: &mut Dispatcher<'_>,
     ) -> Served {
-        self.heard_at = dispatcher.now().time;
+        self.active_at = dispatcher.now().time;
         let passed = match dispatcher.nodes_mut() {
             Some(nodes) => nodes.relays.pass(id, input),
             None => Passed::Over,
