@@ -43,7 +43,7 @@ pub trait Supply: Send {
     fn has_claim(&self) -> bool;
 
     /// Whether a share may exceed its maximum by another page, until the supply has evicted that share's oldest items.
-    fn lend_to(&mut self, _share: ShareId) -> bool {
+    fn lend_to(&mut self, _share: ShareId, _need: Need) -> bool {
         false
     }
 }

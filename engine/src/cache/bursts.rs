@@ -37,9 +37,19 @@ impl Cache {
     pub(super) fn borrows_for(&mut self, share: ShareId) -> bool {
         let needs_others = self.is_burst_among(self.evictable_bytes_of(share))
             || self.has_only_stubs_in(ShareSet::EMPTY.with(share));
-        self.policies[share.index()].may_lose(false)
-            && (needs_others && (self.supply.as_mut()).is_some_and(|supply| supply.lend_to(share))
-                || self.may_overdraw_for_flash(share))
+        needs_others && self.borrows_from_others(share, Need::Burst)
+            || self.policies[share.index()].may_lose(false) && self.may_overdraw_for_flash(share)
+    }
+
+    /// The same, if the other caches will pay.
+    pub(super) fn borrows_from_others(&mut self, share: ShareId, need: Need) -> bool {
+        let borrows = self.policies[share.index()].may_lose(false)
+            && (self.supply.as_mut()).is_some_and(|supply| supply.lend_to(share, need));
+        if borrows {
+            // It was asked to shrink for old items that it no longer has.
+            self.shrink_share(share, 0);
+        }
+        borrows
     }
 
     /// While the disk is behind, a victim would be lost. Memory that nobody uses can hold it meanwhile.

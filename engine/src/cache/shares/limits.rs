@@ -166,11 +166,13 @@ impl Cache {
             self.postpone_look(bin);
         }
         while self.slab.free_chunks_count(bin) == 0 && self.slab.pages_of(share) >= pages_count {
-            if !(self.free_dead_of(share)
-                || self.evict_next(bin)
-                || self.empty_page_of(share)
-                || self.evict_stub_of(share))
-            {
+            if self.free_dead_of(share) || self.evict_next(bin) || self.empty_page_of(share) {
+                continue;
+            }
+            if self.borrows_from_others(share, Need::LastResort) {
+                break;
+            }
+            if !self.evict_stub_of(share) {
                 if self.exceeds_maximums {
                     self.shares
                         .usage()

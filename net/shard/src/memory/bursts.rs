@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_engine::limits::PAGE_BYTES;
-use fulmar_engine::{Cache, ShareId, ShareSet};
+use fulmar_engine::{Cache, Need, ShareId, ShareSet};
 
 use super::policy::{BURST_DEBT_BYTES_MAX, SHARE_DEBT_BYTES_MAX};
 use super::room::PAGES_PER_STEP;
@@ -47,18 +47,19 @@ impl Budget {
     }
 
     /// Whether a share may go a page further above its maximum.
-    pub(super) fn help_burst_in(&self, share: ShareId) -> bool {
+    pub(super) fn help_burst_in(&self, share: ShareId, need: Need) -> bool {
         // After the maximum was lowered, the share owes more than any burst.
-        let is_in_debt = self.room_in(share) <= -SHARE_DEBT_BYTES_MAX.cast_signed();
-        if self.shards_count() == 1 || self.is_deferring() || is_in_debt {
+        let is_in_debt = || self.room_in(share) <= -SHARE_DEBT_BYTES_MAX.cast_signed();
+        if self.shards_count() == 1 || self.is_deferring() || need == Need::Burst && is_in_debt() {
             return false;
         }
-        if !self.take_from_share(share, &mut ()) {
-            self.indebted_shares
-                .fetch_or(ShareSet::EMPTY.with(share).0, Relaxed);
-            self.has_burst_debt.store(true, Relaxed);
+        if self.take_from_share(share, need, &mut ()) {
+            return true;
         }
-        true
+        self.indebted_shares
+            .fetch_or(ShareSet::EMPTY.with(share).0, Relaxed);
+        self.has_burst_debt.store(true, Relaxed);
+        !is_in_debt()
     }
 
     #[inline]
@@ -77,7 +78,7 @@ impl Budget {
     #[cold]
     fn repay(&self, held: &mut dyn Held) {
         for share in ShareSet(self.indebted_shares.swap(0, Relaxed)).iter() {
-            self.take_from_share(share, held);
+            self.take_from_share(share, Need::Burst, held);
         }
         // The next writes may have nothing to borrow, so there is a margin for them.
         self.take_from_calm(PAGES_PER_STEP * PAGE_BYTES, held);
@@ -122,8 +123,8 @@ impl Budget {
             .is_ok()
     }
 
-    /// The same for a page below a share's maximum.
-    fn take_from_share(&self, share: ShareId, held: &mut dyn Held) -> bool {
+    /// The same for a page below a share's maximum. As a last resort, new items go too.
+    fn take_from_share(&self, share: ShareId, need: Need, held: &mut dyn Held) -> bool {
         let wanted = PAGE_BYTES.cast_signed()
             + (self
                 .room_in(share)
@@ -133,7 +134,7 @@ impl Budget {
         // Writes to other shares can put a shard into a burst, although it has this share's oldest items.
         let old_bytes = self.oldest_idle_bytes[share.index()].load(Relaxed) / 2;
         let may_give = |cache: &Cache| {
-            (cache.is_calm() || cache.idle_bytes_of(share) >= old_bytes)
+            (need == Need::LastResort || cache.is_calm() || cache.idle_bytes_of(share) >= old_bytes)
                 && !(cache.awaits_flash() || cache.may_lose_stubs(share))
         };
         self.shrink_share(share, excess_bytes, may_give, held)

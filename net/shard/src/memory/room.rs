@@ -325,8 +325,8 @@ impl Supply for ShardSupply {
         self.budget.claims[self.place].load(Relaxed) > 0
     }
 
-    fn lend_to(&mut self, share: ShareId) -> bool {
-        self.budget.help_burst_in(share)
+    fn lend_to(&mut self, share: ShareId, need: Need) -> bool {
+        self.budget.help_burst_in(share, need)
     }
 
     fn free_bytes(&self) -> usize {

@@ -50,12 +50,8 @@ impl ShareBalance {
             let is_at_limit =
                 used + PAGE_BYTES > share.bytes_max || used.abs_diff(share.bytes_min) <= PAGE_BYTES;
             self.0[place][id.index()].update(cache, id, is_at_limit);
-            let owed = self.owed_bytes(
-                place,
-                id,
-                used.saturating_sub(share.bytes_max) / PAGE_BYTES,
-                used,
-            );
+            let excess_pages = used.saturating_sub(share.bytes_max) / PAGE_BYTES;
+            let owed = self.owed_bytes(place, id, excess_pages, used);
             self.0[place][id.index()].owed_bytes = owed;
             cache.shrink_share(id, owed);
         }
