@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import itertools
+import os
 import socket
 
 from checks import check
@@ -83,6 +84,26 @@ def moves_to_new_databases_stay_within_the_limit(context):
         require(1 in pipeline(link, moves), "no key has moved")
         link.ok("DEBUG", "SLEEP", 0.2)
         wait_until(lambda: used_memory(link) <= 32 << 20, 2, "the memory is within the limit")
+
+
+def require_limit_after(context, *commands_of, length=110):
+    """Fills a server, and sends each command for each key. Each key stays, under one name or the other."""
+    with context.serve(max_memory="8MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        numbers = range((8 << 20) // (length + 20))
+        batches = [numbers[first:first + 1_000] for first in numbers[::1_000]]
+        count = sum(pipeline(link, [("SET", n, os.urandom(length)) for n in batch]).count(b"OK") for batch in batches)
+        for command_of, batch in itertools.product(commands_of, batches):
+            pipeline(link, [command_of(n) for n in batch])
+        left = sum(pipeline(link, [("SELECT", index), ("DBSIZE",)])[1] for index in range(16))
+        require(left == count, f"{left} of {count} keys are left")
+        # A full server makes no room for its clients' buffers, and the last move of a long value may keep a few pages.
+        wait_until(lambda: used_memory(link) <= (8 << 20) + (512 << 10), 2, "the memory is within the limit")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def renames_to_longer_names_stay_within_the_limit(context):
+    require_limit_after(context, lambda n: ("RENAME", n, f"{n:0300}"))
+    require_limit_after(context, lambda n: ("RENAME", n, f"{n:015000}"), length=40_000)
 
 
 @check(timeout=60, shards=(4,), dispatch=("borrow",), only="fulmar")

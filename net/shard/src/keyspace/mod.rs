@@ -292,13 +292,21 @@ impl<'s> Keyspace<'s> {
         let share = shard.cache.shares().of_key(database, to);
         let stays_in_share = left.is_some() && shard.cache.share_of(&key) == share;
         let is_leased = shard.cache.is_leased(&key);
-        let is_entering =
-            left.is_some() && !stays_in_share && !shard.consumers.copy_sources.contains(&key);
-        let entering_bytes = is_entering
+        let begins_move = left.is_some() && !shard.consumers.copy_sources.contains(&key);
+        let may_grow = to.len() > from.len() || database != key.database();
+        let entering_bytes = (begins_move && !stays_in_share)
             .then(|| shard.cache.footprint(&key, self.now.time))
             .flatten();
         if !replaces && self.entry_in(database, to).exists() {
             return Ok(Some(false));
+        }
+        // A move may exceed the limit until its source is freed. What it takes beyond that must not add up.
+        if begins_move
+            && may_grow
+            && let Some(budget) = self.shards.budget().cloned()
+            && budget.is_exceeded(self.shards)
+        {
+            return Err(CommandError::OutOfMemory);
         }
         // The rest of that share's reserve is for those who drain it.
         if let Some(bytes) = entering_bytes

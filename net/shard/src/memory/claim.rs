@@ -23,8 +23,6 @@ pub struct Claim(Option<Claimed>);
 struct Claimed {
     budget: Arc<Budget>,
     bytes: usize,
-    /// These bytes are beyond the limit.
-    is_overdrawn: bool,
     /// The shards whose credit it has raised, from what to what. Such claims end in the reverse order of their making.
     credits: Vec<(usize, Range<usize>)>,
     places: Vec<usize>,
@@ -48,14 +46,10 @@ impl Budget {
         bytes + pages_counts.iter().sum::<usize>() * PAGE_BYTES
     }
 
-    /// A claim that always succeeds, on the reserve and on `bytes` beyond the limit.
+    /// A claim that always succeeds, on the reserve and on the whole pages among `bytes` beyond the limit.
     pub(super) fn overdraw(self: &Arc<Self>, bytes: usize, held: &mut dyn Held) -> Claim {
-        let owed = self.free.load(Relaxed).min(0).unsigned_abs();
-        // Shards take whole pages, so the rest is of use only together with free memory.
         let credit = bytes - bytes % PAGE_BYTES;
-        let rest = if bytes > 0 { bytes - credit + owed } else { 0 };
-        let mut claim = self.new_claim(rest, ShareSet::EMPTY, true, self.places_of(held));
-        self.free.fetch_add(rest.cast_signed(), Relaxed);
+        let mut claim = self.new_claim(0, ShareSet::EMPTY, self.places_of(held));
         if let Some(claimed) = claim.0.as_mut().filter(|_| credit > 0) {
             for &place in &claimed.places {
                 let before = self.credits[place].fetch_add(credit, Relaxed);
@@ -85,7 +79,7 @@ impl Budget {
         held: &mut dyn Held,
     ) -> Option<Claim> {
         let (bytes, quarters) = writes.needs()?;
-        let claim = self.new_claim(bytes, shares, false, self.places_of(held));
+        let claim = self.new_claim(bytes, shares, self.places_of(held));
         if !self.make_room_in(shares, writes, 0, held) {
             return None;
         }
@@ -108,13 +102,7 @@ impl Budget {
             .collect()
     }
 
-    fn new_claim(
-        self: &Arc<Self>,
-        bytes: usize,
-        shares: ShareSet,
-        is_overdrawn: bool,
-        places: Vec<usize>,
-    ) -> Claim {
+    fn new_claim(self: &Arc<Self>, bytes: usize, shares: ShareSet, places: Vec<usize>) -> Claim {
         self.division.add_claimed(shares, bytes.cast_signed());
         self.claimed.fetch_add(bytes, Relaxed);
         for &place in &places {
@@ -124,7 +112,6 @@ impl Budget {
         Claim(Some(Claimed {
             budget,
             bytes,
-            is_overdrawn,
             credits: Vec::new(),
             places,
             shares,
@@ -165,7 +152,6 @@ impl Drop for Claim {
         if let Some(Claimed {
             budget,
             bytes,
-            is_overdrawn,
             credits,
             places,
             shares,
@@ -176,9 +162,6 @@ impl Drop for Claim {
                 let taken = raised.end - left.max(raised.start);
                 budget.free.fetch_sub(taken.cast_signed(), Relaxed);
                 budget.claimed.fetch_sub(taken, Relaxed);
-            }
-            if *is_overdrawn {
-                budget.free.fetch_sub(bytes.cast_signed(), Relaxed);
             }
             budget.claimed.fetch_sub(*bytes, Relaxed);
             budget.division.add_claimed(*shares, -bytes.cast_signed());

@@ -105,7 +105,8 @@ pub enum Writes {
     Freeing(usize),
     /// They only free memory, and get what is left of the reserve. They are never refused.
     Draining,
-    /// They move a value, whose old place is freed at once. They get this many bytes beyond the limit, and are never refused.
+    /// They move a value, whose old place is freed at once. They get the whole pages among this many bytes beyond the limit, and
+    /// are never refused.
     Moving(usize),
 }
 
@@ -621,6 +622,14 @@ impl Budget {
         self.may_refuse(shares)
             && self.make_room(least, PAGES_PER_STEP, held) == Err(Shortage::Full)
             || !self.is_claimed(held) && !self.admits(Writes::Storing(0), shares, held)
+    }
+
+    /// Whether the items alone take more than the limit, and can give nothing back now.
+    pub(crate) fn is_exceeded(&self, held: &mut dyn Held) -> bool {
+        let least = self.reserve_bytes() + self.passing_bytes() + self.claimed.load(Relaxed);
+        self.needs_claims()
+            && (self.make_room(-least.cast_signed(), PAGES_PER_STEP, held))
+                .is_err_and(|shortage| shortage != Shortage::Shrinking)
     }
 
     /// The memory that is kept for writes which must not fail on a full server.
