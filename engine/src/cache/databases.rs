@@ -1,6 +1,6 @@
 //! Multiple databases: flushing or swapping one takes a single step, whatever its size.
 
-use crate::cache::Cache;
+use crate::cache::{Cache, Need};
 use crate::key::Database;
 use crate::limits::{ADVANCE_WORK_MAX, DATABASES_COUNT_MAX};
 
@@ -30,7 +30,7 @@ impl Cache {
     }
 
     /// Allocates a range of another database than the first, for its first key; false if there is no room. Writes with
-    /// a claim always get it, since they must not fail halfway.
+    /// a claim get it from the supply's reserve, as they get pages.
     pub(super) fn open_range(&mut self, range: u16) -> bool {
         self.index.add_range(range);
         self.fit_budget();
@@ -38,7 +38,11 @@ impl Cache {
         while self.slab.is_over() && !self.can_restore_reserve() && self.drop_flushed() {
             self.fit_budget();
         }
-        let fits = !self.slab.is_over() || self.can_restore_reserve() || self.has_claim();
+        let mut fits = !self.slab.is_over() || self.can_restore_reserve();
+        // `refill_reserve` relies on a page that is being emptied. Writes with a claim must not fail for that.
+        while !fits && self.has_claim() && self.grow_limit(Need::LastResort) {
+            fits = !self.slab.is_over();
+        }
         if !fits {
             self.index.remove_range(range);
             self.count_pages();

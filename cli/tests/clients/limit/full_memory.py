@@ -106,6 +106,11 @@ def renames_to_longer_names_stay_within_the_limit(context):
     require_limit_after(context, lambda n: ("RENAME", n, f"{n:015000}"), length=40_000)
 
 
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def moves_stay_within_the_limit_when_the_reserve_is_used_up(context):
+    require_limit_after(context, lambda n: ("EXPIRE", n, 900), lambda n: ("MOVE", n, 1 + n % 15))
+
+
 @check(timeout=60, shards=(4,), dispatch=("borrow",), only="fulmar")
 def new_long_values_displace_old_short_ones(context):
     """In whichever shard they are. A script takes nothing from the keys, and can walk all of them."""
