@@ -150,6 +150,29 @@ def counters_beside_short_jobs_are_undone(context):
 
 
 @check(timeout=60, **ONCE)
+def many_writes_are_undone_while_memory_is_free(context):
+    for take in ("redis.call('lpop', 'jobs')", "redis.call('lindex', 'jobs', 0) redis.call('ltrim', 'jobs', 1, -1)"):
+        for write in ("redis.call('del', 'pad:' .. n)", "for i = 1, 50 do redis.call('set', n .. ':' .. i, 1) end"):
+            with context.serve(max_memory="128MiB") as server, Connection(server.port) as link:
+                link.ok("RPUSH", "jobs", "job")
+                pad(link, "", range(600))
+                script = f"local job = {take} for n = 0, 599 do {write} end return string.rep(job, 2^30)"
+                require("not enough memory" in link.call("EVAL", script, 0), "it exceeds its limit")
+                found = pipeline(link, [("LLEN", "jobs"), ("DBSIZE",)])
+                require(found == [1, 601], f"{found} after: {script}")
+
+
+@check(timeout=60, **ONCE)
+def the_undo_log_takes_no_memory_that_keys_need(context):
+    script = "redis.call('lpop', 'jobs') for n = 0, 1499 do redis.call('setrange', 'pad:' .. n, 0, ARGV[1]) end"
+    with context.serve(max_memory="32MiB") as server, Connection(server.port) as link:
+        link.ok("RPUSH", "jobs", "job")
+        pipeline(link, [("SET", f"pad:{n}", random.randbytes(15_000)) for n in range(1_500)])
+        link.ok("EVAL", script, 0, random.randbytes(15_000))
+        require(link.ok("DBSIZE") == 1_500, "keys were evicted")
+
+
+@check(timeout=60, **ONCE)
 def a_large_key_that_was_not_read_stays_as_it_is(context):
     with context.serve() as server, Connection(server.port) as link:
         pipeline(link, [("RPUSH", "jobs", "job"), ("SETRANGE", "big", 900_000, "b")])

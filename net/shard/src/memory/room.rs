@@ -65,7 +65,7 @@ impl Budget {
     }
 
     /// What is available or unused in the shards. It looks no further once it has found `wanted`.
-    pub(super) fn spare_bytes(&self, wanted: usize, held: &mut dyn Held) -> isize {
+    pub fn spare_bytes(&self, wanted: usize, held: &mut dyn Held) -> isize {
         let (mut spare, mut places) = (self.available(), 0..self.shards_count());
         while spare.saturating_sub_unsigned(wanted) < 0
             && let Some(place) = places.next()

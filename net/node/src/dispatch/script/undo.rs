@@ -2,16 +2,18 @@
 //!
 //! Only what a script has received can be lost with its reply. So recording begins when it gets stored data, and the
 //! logs are bounded by how much of that it holds. A command that exceeds the bound by itself is final. So are all
-//! before it, if they have changed or copied one of its keys, or exceed the bound together.
+//! before it, if they have changed or copied one of its keys, or exceed the bound together and find no free memory.
 
 use fulmar_commands::table::CommandSpec;
-use fulmar_shard::{Now, Shard, ShardIndex, ShardSet};
+use fulmar_shard::{Account, Charge, Now, Purpose, Shard, ShardIndex, ShardSet};
 
 use crate::dispatch::held_shards::HeldShards;
 
 /// The logs may take this much, and this many times what the script holds.
 const BASE_BYTES: usize = 256 << 10;
 const HELD_FACTOR: usize = 4;
+/// Beyond that they take free memory, up to this fraction of the limit.
+const EXCESS_DIVISOR: usize = 4;
 
 /// The state of the undo logs in all shards of one script.
 #[derive(Default)]
@@ -19,6 +21,8 @@ pub(super) struct Undo {
     /// 0 until the script has received stored data.
     bytes_max: usize,
     bytes: usize,
+    /// The memory for what exceeds the bound. It is not the script's, so that it is free again when the logs are cleared.
+    excess: Option<Charge>,
     /// The logs were cleared, so the script may have the only copy of something.
     pub(super) is_incomplete: bool,
 }
@@ -27,7 +31,7 @@ impl Undo {
     /// See [`fulmar_script::Host::hold`].
     pub(super) fn hold(&mut self, held_bytes: usize) -> usize {
         self.bytes_max = self.bytes_max.max(BASE_BYTES + HELD_FACTOR * held_bytes);
-        self.bytes
+        (self.bytes).saturating_sub(self.excess.as_ref().map_or(0, Charge::bytes))
     }
 
     /// Prepares for a write to one shard, or to any. True if [`end_write`](Self::end_write) must follow.
@@ -43,7 +47,7 @@ impl Undo {
         if self.bytes_max == 0 && !returns_data {
             return false;
         }
-        if self.bytes > self.bytes_max.max(BASE_BYTES) {
+        if self.bytes > self.bytes_max.max(BASE_BYTES) && !self.reserve_excess(shards) {
             self.give_up(shards);
         }
         // A pop removes no more than it has reserved for its reply.
@@ -84,6 +88,22 @@ impl Undo {
         }
     }
 
+    /// Lets the logs exceed their bound while as much memory stays free. So they evict nothing, and an undo has room.
+    #[cold]
+    fn reserve_excess(&mut self, shards: &mut HeldShards<'_, '_>) -> bool {
+        let budget = &shards.publisher.process.budget;
+        let excess = (self.excess).get_or_insert_with(|| Charge::new(Account::Scripts, budget));
+        // One step ahead, so that the script itself need not reserve memory for the next write.
+        let bytes = (self.bytes - self.bytes_max).next_multiple_of(BASE_BYTES) + BASE_BYTES;
+        let lacking = bytes.saturating_sub(excess.bytes());
+        let wanted = bytes + lacking;
+        let is_reserved = bytes <= budget.limit() / EXCESS_DIVISOR
+            && budget.spare_bytes(wanted, shards) >= wanted.cast_signed()
+            && (lacking == 0 || excess.reserve(lacking, Purpose::Work, shards).is_ok());
+        excess.set_in_transit(excess.bytes());
+        is_reserved
+    }
+
     fn give_up(&mut self, shards: &mut HeldShards<'_, '_>) {
         self.is_incomplete = true;
         self.commit(shards);
@@ -93,12 +113,13 @@ impl Undo {
     #[inline]
     pub(super) fn commit(&mut self, shards: &mut HeldShards<'_, '_>) {
         if std::mem::take(&mut self.bytes) > 0 {
+            self.excess = None;
             shards.tokens.for_each(|shard| shard.undo_log.clear());
         }
     }
 
     pub(super) fn roll_back(&mut self, shards: &mut HeldShards<'_, '_>, now: Now) {
-        self.bytes = 0;
+        (self.bytes, self.excess) = (0, None);
         shards.tokens.for_each(|shard| {
             if shard.undo_log.bytes_count() > 0
                 && let Err(error) = shard.undo(now)
