@@ -276,6 +276,35 @@ def long_replies_to_writes_wait_for_their_readers(context):
             require(after > before / 3, f"{name}: {after} of {before} keys are left")
 
 
+@check(timeout=120, shards=(1,), only="fulmar")
+def unread_replies_to_writes_do_not_add_up(context):
+    """One client after another leaves a long reply unread at a full node. The later ones are refused, and remove nothing."""
+    value = bytes(7_000_000)
+    for name, command in {
+        "GETDEL": ("GETDEL", "tag"),
+        "a script": ("EVAL", "return redis.call('GETDEL', KEYS[1])", 1, "tag"),
+    }.items():
+        with Cluster(context, 2, max_memory="256MiB", replicas=0) as cluster, contextlib.ExitStack() as stack:
+            owner = cluster.owner_of("tag")
+            (other,) = set(cluster.nodes) - {owner}
+            direct, plain = (stack.enter_context(node.connect(30)) for node in (owner, other))
+            tag = cluster.key_of(other)
+            own = [f"{{{tag}}}{number}" for number in range(2_800)]
+            for key in own:
+                plain.ok("SET", key, bytes(100_000))
+            before, links = plain.call("EXISTS", *own), []
+            while not direct.call("EXISTS", "tag") and len(links) < 24:
+                direct.ok("SET", "tag", value)
+                links.append(stack.enter_context(other.connect(30)))
+                links[-1].send(encode(*command))
+                require(select.select([links[-1].socket], [], [], 15)[0], f"{name}: no reply")
+            after = plain.call("EXISTS", *own)
+            require(after > 0.55 * before, f"{name}: {after} of {before} keys are left after {len(links)} replies")
+            require("OOM" in str(links.pop().reply())[:80], f"{name}: the last one was not refused")
+            require(all(link.reply() == value for link in links), f"{name}: a value was lost")
+            wait_until(lambda link=plain, command=command: link.call(*command) == value, 15, "room for the reply")
+
+
 if __name__ == "__main__":
     import run
     sys.exit(run.main(module="cluster_memory"))

@@ -351,7 +351,9 @@ impl Forward {
         // One string evicts like a write.
         self.may_write()
             && spec.returns_data(args)
-            && (spec.group != Group::String || budget.needs_claims())
+            && (spec.group != Group::String
+                || budget.needs_claims()
+                || budget.has_many_unread_replies())
     }
 
     /// Whether its owner may ask for more room. After a lost attempt it could not be told that nothing was removed.

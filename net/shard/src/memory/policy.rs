@@ -223,6 +223,15 @@ impl Budget {
             .max(SHORT_REPLY_BYTES)
     }
 
+    /// How long the reply to a forwarded write may be, if nothing can be reserved for it.
+    pub fn unreserved_reply_room(&self) -> usize {
+        if !self.has_many_unread_replies() {
+            return self.reply_room();
+        }
+        // Only free memory, also for the reply's copy. Otherwise each reply would evict the room for the next.
+        (self.obtainable_bytes(0).max(0).unsigned_abs() / 2).max(SHORT_REPLY_BYTES)
+    }
+
     /// How long the reply to a forwarded pop may be without a reservation.
     pub fn reply_offer(&self) -> usize {
         (self.reply_room() / OFFER_DIVISOR).max(OFFER_BYTES_MIN)
@@ -553,6 +562,11 @@ impl Budget {
     /// Whether replies should lease all values that they can.
     pub(crate) fn has_many_buffers(&self) -> bool {
         self.buffers_bytes() > self.limit() / 8
+    }
+
+    /// Whether another node's reply to a write may evict nothing more.
+    pub fn has_many_unread_replies(&self) -> bool {
+        self.bytes_of(Account::Messages) > self.limit() / 4 + self.loan_bytes_max()
     }
 
     fn is_overdrawn(&self) -> bool {

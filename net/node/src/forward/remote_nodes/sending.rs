@@ -202,6 +202,6 @@ fn announce_room(forward: &Forward, is_offer: bool, budget: &Budget, out: &mut V
     let mut encoder = Encoder::new(out);
     match is_offer {
         true => encoder.reply_offer(budget.reply_offer().max(reserved_bytes) as u64),
-        false => encoder.reply_room(budget.reply_room().max(reserved_bytes) as u64),
+        false => encoder.reply_room(budget.unreserved_reply_room().max(reserved_bytes) as u64),
     }
 }
