@@ -219,6 +219,27 @@ def a_pop_that_is_sent_again_keeps_its_place(context):
         require("failed_calls=0" in owner.info("commandstats")["cmdstat_rpop"], "the first attempt counts as a failure")
 
 
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_client_that_stops_pipelining_gets_reservations_again(context):
+    """A pop with a reservation is forwarded twice, so its owner counts two calls."""
+    element = bytes(2_000_000)
+    with Cluster(context, 2, max_memory="64MiB", replicas=0) as cluster:
+        owner = cluster.owner_of("jobs")
+        (other,) = set(cluster.nodes) - {owner}
+        with owner.connect(30) as direct, other.connect(30) as link:
+            direct.call("RPUSH", "jobs", "short", element)
+            require(link.call("LLEN", "jobs") == 2, "the list is not there")
+            owner.pause()
+            for command in ("LPOP", "LLEN"):
+                link.send(encode(command, "jobs"))
+                time.sleep(0.1)
+            owner.resume()
+            require([link.reply(), link.reply(), link.call("LLEN", "jobs")] == [b"short", 1, 1], "wrong replies")
+            require(link.call("RPOP", "jobs") == element, "it has got another element")
+            calls = owner.info("commandstats")["cmdstat_rpop"]
+            require(calls.startswith("calls=2,"), f"nothing was reserved: {calls}")
+
+
 @check(timeout=60, shards=(1,), only="fulmar", alone=True)
 def a_long_command_and_a_long_reply_pass_each_other(context):
     """Each is more than the sockets between two nodes hold, so one node has to read while it still sends."""

@@ -25,6 +25,7 @@ use self::states::{Listed, Phase, Reader, Sending};
 use crate::client::service::Service;
 use crate::dispatch::Dispatcher;
 use crate::forward::forwards::Redirection;
+use crate::forward::reply_need::Pipelining;
 use crate::host::{ConnectionId, Delivery, Descriptor, Socket};
 use crate::session::{Served, Session, Stop};
 use crate::shards::contenders::Contender;
@@ -211,8 +212,11 @@ impl Connection {
             return Progress::Idle;
         }
         if self.is_full() || self.output.is_between_epochs(dispatcher.epoch()) {
-            if let Some(client) = self.session.client_mut() {
-                client.sends_ahead |= self.output.is_delayed() && !self.input.is_empty();
+            if self.output.is_delayed()
+                && !self.input.is_empty()
+                && let Some(client) = self.session.client_mut()
+            {
+                client.pipelining = Pipelining::Yes;
             }
             return Progress::Idle;
         }

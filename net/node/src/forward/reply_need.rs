@@ -105,6 +105,29 @@ impl ReplyNeed {
     }
 }
 
+/// Whether a client sends commands ahead, one by one. An offer would then delay each of its pipelines by a round trip.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pipelining {
+    No,
+    /// One of its commands has had to wait for the reply to an earlier one.
+    Yes,
+    /// Its last forwarded command came alone, but so does the first of each pipeline.
+    Maybe,
+}
+
+impl Pipelining {
+    /// Notes a forwarded command, which `is_alone` if no other is pending or received. True if none is expected before its reply.
+    #[inline]
+    pub(crate) fn will_wait(&mut self, is_alone: bool) -> bool {
+        *self = match (*self, is_alone) {
+            (Self::No, _) | (Self::Maybe, true) => Self::No,
+            (Self::Yes, true) => Self::Maybe,
+            (_, false) => Self::Yes,
+        };
+        is_alone && *self == Self::No
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use fulmar_cluster::Time;

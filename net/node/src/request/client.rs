@@ -28,6 +28,7 @@ use crate::dispatch::halt::Attempt;
 use crate::dispatch::held_shards::HeldShards;
 use crate::dispatch::receipts::DueReceipt;
 use crate::forward::gather::SELECT;
+use crate::forward::reply_need::Pipelining;
 use crate::host::Socket;
 use crate::host::socket::ClientAddress;
 use crate::hot::order::HotOrder;
@@ -122,8 +123,8 @@ pub(crate) struct Client {
     pub(super) was_long: bool,
     /// Its input is known to end with its present command.
     pub(crate) is_last_command: bool,
-    /// It has sent a command that had to wait for the reply to an earlier one, so it may do that again.
-    pub(crate) sends_ahead: bool,
+    /// Whether it is likely to send its next command without waiting for a reply.
+    pub(crate) pipelining: Pipelining,
     /// It has closed its sending side.
     pub(crate) is_input_over: bool,
 }
@@ -204,7 +205,7 @@ impl Client {
             has_used_links: false,
             was_long: false,
             is_last_command: false,
-            sends_ahead: false,
+            pipelining: Pipelining::No,
             is_input_over: false,
         }
     }

@@ -63,10 +63,9 @@ impl Client {
                 .or_else(|_| reserved.reserve(staged_bytes, Purpose::OnlyCopy, context.tokens));
         }
         self.note_foreign_keys(spec, args, false);
-        let may_get_offer = ReplyNeed::applies_to(spec, args)
-            && self.is_last_command
-            && !self.sends_ahead
-            && context.output.pending_count() == 0;
+        let is_alone = self.is_last_command && context.output.pending_count() == 0;
+        let may_get_offer =
+            self.pipelining.will_wait(is_alone) && ReplyNeed::applies_to(spec, args);
         let reply_id = context.output.reserve();
         if may_get_offer {
             // No later command may overtake a second attempt.
