@@ -192,6 +192,13 @@ def a_blocked_pop_is_not_refused_for_elements_that_are_gone(context):
         wait_until(lambda: other.info("clients")["blocked_clients"] == "1", 15, "a blocked client")
         pipeline(direct, [("RPUSH", "jobs", *elements), ("DEL", "jobs"), ("RPUSH", "jobs", "short")])
         require((reply := worker.reply()) == [b"jobs", [b"short"]], f"{reply!s:.80}")
+        worker.send(encode("BLMPOP", 0.5, 1, "jobs", "LEFT", "COUNT", 5))
+        wait_until(lambda: other.info("clients")["blocked_clients"] == "1", 15, "a blocked client")
+        direct.call("RPUSH", "jobs", *elements)
+        time.sleep(0.1)
+        direct.call("DEL", "jobs")
+        require(select.select([worker.socket], [], [], 1.5)[0], "its timeout is late")
+        require((reply := worker.reply()) is None, f"{reply!s:.80}")
 
 
 @check(timeout=60, shards=(1,), only="fulmar")

@@ -16,13 +16,17 @@ use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::node::BLOCKED;
 use fulmar_shard::{Budget, Charge, Denial, Held};
 
+/// How often a blocked pop that waits for memory looks whether its elements are still there.
+const LOOK_MS: u64 = 100;
+
 /// What the owner has said that a reply needs.
 #[derive(Debug, Default)]
 pub(crate) struct ReplyNeed {
     bytes: usize,
     /// The reply was too long even for a reservation, so it may grow again.
     has_grown: bool,
-    was_refused: bool,
+    /// When it was first denied memory since the owner's last answer.
+    denied_at: Option<Time>,
     /// When the command first asked for memory.
     since: Option<Time>,
     /// The memory for the part of the reply that has yet to arrive.
@@ -58,7 +62,7 @@ impl ReplyNeed {
     /// Takes the owner's answer. The time that the command has waited so far still counts.
     pub(crate) fn set(&mut self, bytes: usize) {
         self.has_grown = (1..bytes).contains(&self.bytes);
-        (self.bytes, self.charge) = (bytes, None);
+        (self.bytes, self.charge, self.denied_at) = (bytes, None, None);
     }
 
     pub(crate) fn is_reserved(&self) -> bool {
@@ -84,9 +88,13 @@ impl ReplyNeed {
         Ok(())
     }
 
-    /// Notes that it gets no memory; true the first time.
-    pub(crate) fn note_refused(&mut self) -> bool {
-        !std::mem::replace(&mut self.was_refused, true)
+    /// Notes that it gets no memory now; true if the owner's answer is too old to go on waiting, or to fail.
+    pub(crate) fn note_denied(&mut self, denial: Denial, now: Time) -> bool {
+        let waited_ms = now.ms_since(*self.denied_at.get_or_insert(now));
+        match denial {
+            Denial::Wait => waited_ms >= LOOK_MS,
+            Denial::Refuse => waited_ms > 0,
+        }
     }
 
     /// Moves the reservation, if there is one, to a job's next attempt.

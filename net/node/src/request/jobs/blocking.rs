@@ -399,9 +399,9 @@ impl Blocked {
             let (budget, now) = (&context.dispatcher.process().budget, context.now());
             match need.reserve(budget, context.tokens, now) {
                 Ok(()) => {}
+                // It looks again, since another client may have taken those elements.
+                Err(denial) if need.note_denied(denial, now) => {}
                 Err(Denial::Wait) => return Err(Event::Memory.into()),
-                // It looks once more, since another client may have taken those elements.
-                Err(Denial::Refuse) if need.note_refused() => {}
                 Err(Denial::Refuse) => return Err(CommandError::OutOfMemory.into()),
             }
             self.refused_at = self.refused_at.max(now.plus_ms(FORWARD_MS_MAX));
