@@ -237,3 +237,16 @@ def a_node_that_is_stopped_as_it_steps_down_reports_no_loss(context):
         wait_until(lambda: small.log_lines("leaves its ranges"), 30, "it steps down", 0.01)
         small.terminate()
         equal(large.call("DBSIZE", timeout=30), len(keys) - 100, "keys")
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def a_node_that_is_stopped_as_it_steps_down_reports_unmerged_keys(context):
+    with Cluster(context, 3, start=False, layout="whole", eviction="noeviction", minority="refuse", drain_timeout=60) as cluster:
+        large, small, _ = cluster.nodes
+        large.flags["max_value_size"] = "16KiB"
+        keys = fail_over_to_small_node(cluster)
+        write(small, [("DEL", *keys[:1_000]), ("SET", "too long", os.urandom(20_000))])
+        large.start()
+        wait_until(lambda: small.log_lines("leaves its ranges"), 30, "it steps down", 0.01)
+        small.signal(signal.SIGTERM)
+        equal([small.server.wait(60), large.call("EXISTS", "too long", timeout=30)], [4, 0], "the exit code, and the key")

@@ -51,6 +51,8 @@ pub(crate) struct AdminStatus {
     pub(crate) writes_given_up: u64,
     /// What other nodes took over during a drain without having it.
     pub(crate) given_up: Unsaved,
+    /// If a drain began during this node's step-down: how many keys were unmerged before that step-down.
+    pub(crate) unmerged_before: Option<u64>,
     /// All members are leaving, so nothing can be handed over.
     pub(crate) is_cluster_stopping: bool,
 }

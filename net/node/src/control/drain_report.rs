@@ -32,6 +32,9 @@ pub(crate) fn report_drain(process: &Process) -> Option<Unsaved> {
         let crowded_count = report_small_primaries(process, view.topology(), range_bytes);
         unsaved.ranges = unsaved.ranges.max(crowded_count.min(ranges_count));
     }
+    if let Some(before) = status.unmerged_before {
+        unsaved.writes += process.total(|counters| &counters.unmerged_keys) - before;
+    }
     if unsaved == Unsaved::default() {
         return None;
     }

@@ -27,6 +27,8 @@ pub(super) struct StepDowns {
     refusals: Refusals,
     /// When its own was last announced, while that lasts.
     announced_at: Option<Time>,
+    /// How many keys were unmerged when its own began.
+    unmerged_before: u64,
     /// When each of the others' was.
     heard_at: BTreeMap<NodeId, Time>,
     /// This node has got ranges during these.
@@ -97,6 +99,8 @@ impl Control<'_> {
             refusals.may_step_down_at = now.plus_ms(PAUSE_MS << refusals.doublings_count);
             refusals.doublings_count = DOUBLINGS_MAX.min(refusals.doublings_count + 1);
             self.coordinator.step_down(now);
+            self.step_downs.unmerged_before =
+                self.process.total(|counters| &counters.unmerged_keys);
             (self.step_downs.announced_at, self.merges.1) = (Some(Time(0)), now);
             self.shared.is_stepping_down.store(true, Ordering::Relaxed);
         }
@@ -119,8 +123,9 @@ impl Control<'_> {
             && !self.has_work();
         let is_merged = is_back && self.process.merges_count() == 0;
         if is_merged && self.is_leave_due {
-            // The drain that waits for this has counted the ranges as lost when they were given up.
+            // The drain that waits for this has counted the ranges as lost when they were given up. Only their unmerged keys are.
             self.admin_status.given_up = Unsaved::default();
+            self.admin_status.unmerged_before = Some(self.step_downs.unmerged_before);
             self.shared.admin.publish_status(self.admin_status.clone());
         }
         let goes_on = !is_merged && self.merges_idle_ms(now) < STUCK_MS;
