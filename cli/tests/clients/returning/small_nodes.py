@@ -250,3 +250,33 @@ def a_node_that_is_stopped_as_it_steps_down_reports_unmerged_keys(context):
         wait_until(lambda: small.log_lines("leaves its ranges"), 30, "it steps down", 0.01)
         small.signal(signal.SIGTERM)
         equal([small.server.wait(60), large.call("EXISTS", "too long", timeout=30)], [4, 0], "the exit code, and the key")
+
+
+def fill_up(node, prefix):
+    """Writes until the node is full. Returns the keys that it has taken."""
+    keys = []
+    with node.connect(timeout=30) as link:
+        while link.call("SET", key := f"{prefix}{len(keys)}", os.urandom(4_000)) == b"OK":
+            keys.append(key)
+    return keys
+
+
+@check(timeout=150, shards=(1,), only="fulmar")
+def deletions_make_room_at_a_full_successor(context):
+    """All keys are in one range, so no other range's merge makes room."""
+    with Cluster(context, 3, start=False, layout="whole", eviction="noeviction", minority="refuse", max_memory="40MiB") as cluster:
+        large, small, voter = cluster.nodes
+        small.flags["max_memory"], voter.flags["vote_only"] = "24MiB", True
+        start_with_snapshots(cluster)
+        old = fill_up(large, "{one range}old:")
+        large.call("SAVE", timeout=30)
+        large.kill()
+        wait_until(lambda: cluster.owners() == [small], 20, "its replica takes over", 0.1)
+        new = [f"{{one range}}new:{number}" for number in range(1_500)]
+        write(small, [("DEL", *old[:2_500]), *(("SET", key, os.urandom(4_000)) for key in new)])
+        large.start()
+        wait_until(lambda: cluster.owners(voter) == [large], 30, "the small node steps down", 0.1)
+        wait_until(lambda: isinstance(large.call("DBSIZE", timeout=30), int), 50, "the large node serves", 0.1)
+        counts = [large.call("EXISTS", *keys, timeout=30) for keys in (old[:2_500], old[2_500:], new)]
+        equal(counts, [0, len(old) - 2_500, len(new)], "the deleted, the other old and the new keys")
+        large.call("FLUSHALL")

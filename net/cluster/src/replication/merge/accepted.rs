@@ -31,6 +31,8 @@ pub(super) struct Accepted {
     pub(super) recency: Option<EncodedRecency>,
     /// The key of the value that is arriving, as it was sent.
     pub(super) staged_key: Option<Box<[u8]>>,
+    /// An item had no room, so the merge must begin again after its end.
+    pub(super) has_skipped: bool,
 }
 
 /// What a late copy knows of a key.
@@ -48,6 +50,11 @@ pub(super) enum Knowledge {
 }
 
 impl Accepted {
+    /// Whether the merge goes on behind an item without room. That takes a request for each item, so only the first attempt of a live copy does.
+    pub(super) fn may_skip(&self) -> bool {
+        self.copy.is_live && self.head.newest < self.copy.point
+    }
+
     pub(super) fn knowledge_of(&self, name: &[u8], store: &dyn MergeStore) -> Knowledge {
         let (database, key) = store.resolve(self.range, name);
         let (key, is_cached) = (

@@ -138,6 +138,9 @@ impl Replication {
                 if one.cursor != 0 {
                     return Ok(Step::Repeat.into());
                 }
+                if copy.as_ref().is_some_and(|copy| copy.has_skipped) {
+                    return Ok(Step::Restart.into());
+                }
                 if let Some(accepted) = copy.as_mut().filter(|accepted| accepted.copy.is_restored) {
                     (one.awaits_backup, self.merges.backup) = (true, Backup::Wanted);
                     accepted.sent = None;
@@ -216,7 +219,7 @@ impl Replication {
             .write(&mut bytes);
             one.is_reply_due = !send(&header, &bytes);
         }
-        one.is_reply_due || matches!(one.reply.step, Step::Next | Step::Repeat)
+        one.is_reply_due || matches!(one.reply.step, Step::Next | Step::Repeat | Step::Skip)
     }
 
     /// Learners that are complete count too, since a failover may promote them.

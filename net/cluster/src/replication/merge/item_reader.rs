@@ -20,6 +20,8 @@ pub(super) struct ItemReader {
     /// The keys that are not sent yet. The last is next.
     names: Vec<Box<[u8]>>,
     begun: Option<BegunValue>,
+    /// A request ends with its first item, since a primary reads no further than one without room.
+    sends_singly: bool,
 }
 
 #[derive(Default)]
@@ -51,6 +53,14 @@ impl Settled {
 }
 
 impl ItemReader {
+    /// One that puts each item into a request of its own.
+    pub(super) fn singly() -> Self {
+        Self {
+            sends_singly: true,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn is_done(&self) -> bool {
         self.is_walked && self.names.is_empty()
     }
@@ -66,7 +76,10 @@ impl ItemReader {
         if store.lacks_ages() {
             return out;
         }
-        while out.len() < MERGE_STEP_BYTES && !self.is_done() {
+        while out.len() < MERGE_STEP_BYTES
+            && !self.is_done()
+            && (!self.sends_singly || settled.unanswered.is_empty())
+        {
             let Some(name) = self.names.last() else {
                 (self.names, self.cursor) = store.names_from(range, self.cursor);
                 self.is_walked = self.cursor == 0;

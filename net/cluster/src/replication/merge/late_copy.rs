@@ -99,6 +99,7 @@ impl Replication {
             stages: Stages::default(),
             staged_key: None,
             recency: None,
+            has_skipped: false,
         })
     }
 
@@ -167,6 +168,9 @@ impl Replication {
                 match self.store_entry(accepted, entry.kind, store, now) {
                     Ok(()) | Err(Refusal::Outdated) => {}
                     Err(Refusal::Unmerged) => reply.unmerged_count += 1,
+                    Err(Refusal::NoRoom) if accepted.may_skip() => {
+                        (reply.step, accepted.has_skipped) = (Step::Skip, true);
+                    }
                     Err(Refusal::NoRoom) => reply.step = Step::Restart,
                 }
                 reply.settled_count += u32::from(reply.step == Step::Next && ends_item(entry.kind));

@@ -75,6 +75,8 @@ pub(super) enum Step {
     Finish,
     /// Begin again after a pause: the primary has forgotten this merge, or has no room.
     Restart,
+    /// An item had no room. Go on, one item at a time, since the rest may make room. `End` is then answered with `Restart`.
+    Skip,
 }
 
 impl From<Step> for Reply {
@@ -114,7 +116,13 @@ impl Field for Step {
     }
 
     fn read(input: &mut &[u8]) -> Result<Self, MessageError> {
-        let all = [Self::Next, Self::Repeat, Self::Finish, Self::Restart];
+        let all = [
+            Self::Next,
+            Self::Repeat,
+            Self::Finish,
+            Self::Restart,
+            Self::Skip,
+        ];
         all.get(usize::from(input.try_get_u8()?))
             .copied()
             .ok_or(MessageError::OutOfRange)
@@ -181,8 +189,14 @@ mod tests {
             Request::Gap,
         ]
         .map(Body::Request);
-        let replies = [Step::Next, Step::Repeat, Step::Finish, Step::Restart]
-            .map(|step| Body::Reply(step.into()));
+        let replies = [
+            Step::Next,
+            Step::Repeat,
+            Step::Finish,
+            Step::Restart,
+            Step::Skip,
+        ]
+        .map(|step| Body::Reply(step.into()));
         for body in requests.into_iter().chain(replies) {
             let message = Message {
                 range: Range::of(b"k"),

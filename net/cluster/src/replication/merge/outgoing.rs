@@ -26,6 +26,8 @@ pub(super) struct Outgoing {
     unmerged_count: u64,
     /// It has asked that the snapshot with these keys is kept.
     keeps_snapshot: bool,
+    /// The primary had no room for an item, and takes the others first.
+    has_skipped: bool,
 }
 
 /// How far a late copy had come when its merge had to begin again.
@@ -78,6 +80,14 @@ impl Outgoing {
             && self.reply.is_some_and(|reply| reply.step == Step::Finish)
     }
 
+    /// The first refusal leaves the rest of its request unread, so the walk begins again.
+    fn skip(&mut self) {
+        self.request = Vec::new();
+        if !std::mem::replace(&mut self.has_skipped, true) {
+            self.stage = Stage::Items(Box::new(ItemReader::singly()));
+        }
+    }
+
     fn interrupt(&mut self) -> Interrupted {
         Interrupted {
             to: self.to,
@@ -125,7 +135,10 @@ impl Outgoing {
             Stage::Paused => return,
         };
         if request == Request::End {
-            (self.stage, self.settled) = (Stage::End, Settled::default());
+            self.stage = Stage::End;
+            if !self.has_skipped {
+                self.settled = Settled::default();
+            }
         }
         Message {
             range: copy.range,
@@ -249,6 +262,7 @@ impl Replication {
             settled,
             unmerged_count,
             keeps_snapshot: false,
+            has_skipped: false,
         })
     }
 
@@ -290,17 +304,23 @@ impl Replication {
             one.settled.handle_reply(reply.settled_count);
             one.unmerged_count += u64::from(reply.unmerged_count);
             (one.number, one.sends_at, one.wait_ms) = (one.number + 1, now, MERGE_RESEND_MS);
-            self.merges.has_restarted |= reply.step == Step::Restart;
-            self.merges.steps_count += u64::from(!self.merges.has_restarted);
+            self.merges.has_restarted |= reply.step == Step::Restart && !one.has_skipped;
+            self.merges.steps_count += u64::from(!self.merges.has_restarted || one.has_skipped);
             match reply.step {
                 Step::Next => one.request = Vec::new(),
                 Step::Repeat => {}
+                Step::Skip => one.skip(),
                 Step::Restart => {
-                    if subject == Subject::LateCopy && !matches!(one.stage, Stage::End) {
+                    if subject == Subject::LateCopy
+                        && (one.has_skipped || !matches!(one.stage, Stage::End))
+                    {
                         self.merges.interrupted.insert(range, one.interrupt());
                     }
-                    (one.stage, one.request, one.sends_at) =
-                        (Stage::Paused, Vec::new(), now.plus_ms(MERGE_RESEND_MS_MAX));
+                    (one.stage, one.request) = (Stage::Paused, Vec::new());
+                    // Otherwise the deletions at its end may just have made room.
+                    if !one.has_skipped {
+                        one.sends_at = now.plus_ms(MERGE_RESEND_MS_MAX);
+                    }
                 }
                 Step::Finish => {
                     self.counts.unmerged_keys += one.unmerged_count;
