@@ -1,9 +1,12 @@
 """A node that restarts is waited for, and gets only what has changed."""
 
+import collections
 import concurrent.futures
 import os
+import struct
 import tempfile
 import time
+import zlib
 
 from checks import check
 from cluster import Cluster
@@ -104,4 +107,41 @@ def a_collection_that_was_edited_while_it_was_saved_gets_only_its_changes(contex
         with first.connect() as link:
             send_all(link, [*(("RPUSH", n, "last") for n in range(40)), ("WAIT", 1, 9_000)])
         require((count := received_bytes(second)) < 1_000 * SIZE, f"it received {count} bytes")
+        cluster.verify()
+
+
+def remove_stamps(path):
+    """Gives their records the label of a flushed database, so that the file loads like one of release 0.3."""
+    with open(path, "r+b") as file:
+        data, numbers, at = bytearray(file.read()), collections.Counter(), 20
+        label = b"\xff" * 8 + b"\x01"
+        require(b"\xfd" + label in data, "the file has no stamps")
+        while (header := struct.unpack_from("<HI", data, at))[0] != 0xFFFF:
+            stream, length = header
+            records = data[at + 10:at + 10 + length].replace(b"\xfd" + label, b"\xfc" + label)
+            checksum = zlib.crc32(data[12:20] + struct.pack("<QQ", stream, numbers[stream]) + records)
+            data[at + 6:at + 10 + length] = struct.pack("<I", checksum) + records
+            numbers[stream] += 1
+            at += 10 + length
+        file.seek(0)
+        file.write(data)
+
+
+@check(timeout=90, **ONCE)
+def a_collection_without_a_stamp_gets_only_its_changes(context):
+    with Cluster(context, 2, start=False, layout="whole") as cluster:
+        start_with_snapshots(cluster)
+        (primary,) = cluster.owners()
+        (replica,) = set(cluster.nodes) - {primary}
+        with primary.connect() as link:
+            send_all(link, [*(("RPUSH", n % 40, os.urandom(SIZE)) for n in range(4_000)), ("WAIT", 1, 9_000)])
+            replica.terminate()
+            remove_stamps(f"{replica.flags['snapshot_dir']}/cache.snapshot")
+            send_all(link, (("RPUSH", n % 10, "meanwhile") for n in range(20)))
+            replica.start()
+            cluster.wait_ready()
+            require((count := received_bytes(replica)) < 2_000 * SIZE, f"it has not caught up from its snapshot: {count} bytes")
+            moves = (("LMOVE", n, n + 1, "LEFT", "RIGHT") for n in range(39))
+            send_all(link, [("MULTI",), *moves, ("EXEC",), ("WAIT", 1, 9_000)])
+        require((count := received_bytes(replica)) < 500 * SIZE, f"it received {count} bytes")
         cluster.verify()

@@ -266,6 +266,15 @@ impl RangeCopy {
         )
     }
 
+    /// Whether the values that it began with, and that have not changed here since, have the write `first` and lack the write `next`.
+    /// If a key had no write in between, that tells as much as a stamp.
+    pub(in crate::replication) fn has_old_values_between(&self, first: Seq, next: Seq) -> bool {
+        self.is_following()
+            && self.is_complete()
+            && first <= self.seq
+            && self.seq.max(self.floor) < next
+    }
+
     pub(in crate::replication) fn has_answer(&self) -> bool {
         matches!(
             self.state,

@@ -340,7 +340,12 @@ impl Source {
         if creates {
             context.store.delete(range, key);
         }
-        let fits = creates || own == Some(effect.before);
+        // Only a snapshot without stamps leaves a collection without one.
+        let is_unstamped = own.is_none() && head.is_some_and(|head| head.elements_count > 0);
+        let is_between = |copy: &RangeCopy| copy.has_old_values_between(effect.before.seq, seq);
+        let fits = creates
+            || own == Some(effect.before)
+            || is_unstamped && context.copies.get(range).is_some_and(is_between);
         if fits
             && context
                 .store
