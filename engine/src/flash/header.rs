@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! "FULMARFL" | version u32 | id u64 | length of the file u64 | length of the ring u64 | for each region: generation u16, flags u8
-//!            | former length of the file u64, or 0 | for each of its regions: mark u8 | zeros
+//!            | former length of the file u64, or 0 | for each of its regions: mark u8 | resizes until then u64 | resizes u64 | zeros
 //! position:  1 | generation of its region, 16 bits | offset behind the header, 47 bits
 //! ```
 //! Version 1 ends behind the length of the file. It was a ring, and its positions, whose top bit is 0, count all bytes ever written.
@@ -66,11 +66,13 @@ impl RegionEntry {
     }
 }
 
-/// The regions before the last change of size. The new ones overlap them, so only these tell what was overwritten until then.
+/// The regions that the last snapshot knew, before a change of size. The new ones overlap them, so only these tell what was overwritten until then.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Former {
     file_bytes: u64,
     marks: Vec<u8>,
+    /// That of the header that had these regions.
+    resizes_count: u64,
 }
 
 impl Former {
@@ -83,6 +85,26 @@ impl Former {
             .map(|(region, _)| self.marks[region])
             .all(|mark| mark == Self::MIXED || Some(mark) == generation.map(Generation::mark))
     }
+
+    /// Gives up the regions of which a part was reused while the file had the size of `later`.
+    fn without_reused(mut self, later: &Header) -> Self {
+        let grid = Grid::new(self.file_bytes);
+        for (region, mark) in self.marks.iter_mut().enumerate() {
+            if (later.entries_of(grid.span(region))).any(|entry| entry.mark() != Self::MIXED) {
+                *mark = Self::EMPTY;
+            }
+        }
+        self
+    }
+}
+
+/// What a snapshot keeps of its file, to tell later which of its records are still there.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SnapshotFigures {
+    /// How far the file had been written while it had version 1.
+    pub ring_head: u64,
+    /// How often its length had changed.
+    pub resizes_count: u64,
 }
 
 /// What a file says of itself.
@@ -92,6 +114,8 @@ pub struct Header {
     pub id: u64,
     /// The length of the file, in whole blocks. It is longer while it [has a surplus](Self::has_surplus).
     pub file_bytes: u64,
+    /// How often its length has changed.
+    pub(super) resizes_count: u64,
     pub(super) ring_bytes: u64,
     /// The last one is for the surplus.
     pub(super) regions: Vec<RegionEntry>,
@@ -124,6 +148,7 @@ impl Header {
         Self {
             id,
             file_bytes,
+            resizes_count: 0,
             ring_bytes: grid.bytes,
             regions: vec![empty; grid.count + 1],
             former: None,
@@ -145,6 +170,8 @@ impl Header {
         if let Some(former) = &self.former {
             block.extend(former.file_bytes.to_le_bytes());
             block.extend(&former.marks);
+            block.extend(former.resizes_count.to_le_bytes());
+            block.extend(self.resizes_count.to_le_bytes());
         }
         assert!(block.len() <= BLOCK_BYTES, "the most regions fit");
         block.resize(BLOCK_BYTES, 0);
@@ -185,10 +212,16 @@ impl Header {
                 is_needed: flags & 2 != 0,
             };
         }
-        let (&file_bytes, rest) = rest.split_first_chunk()?;
+        let (&file_bytes, mut rest) = rest.split_first_chunk()?;
         if let file_bytes @ Grid::FILE_BYTES_MIN.. = u64::from_le_bytes(file_bytes) {
-            let marks = rest.get(..=Grid::new(file_bytes).count)?.to_vec();
-            header.former = Some(Former { file_bytes, marks });
+            let marks = rest.split_off(..=Grid::new(file_bytes).count)?.to_vec();
+            let mut number = || Some(u64::from_le_bytes(*rest.split_off(..8)?.first_chunk()?));
+            header.former = Some(Former {
+                file_bytes,
+                marks,
+                resizes_count: number()?,
+            });
+            header.resizes_count = number()?;
         }
         Some(header)
     }
@@ -210,19 +243,31 @@ impl Header {
         }
     }
 
-    /// Whether a snapshot's record was still there when this was written.
-    pub(super) fn has(&self, position: u64, bytes: u64) -> bool {
+    fn entries_of(&self, span: Range<u64>) -> impl Iterator<Item = RegionEntry> {
+        (Grid::new(self.file_bytes).divide(span)).map(|(region, _)| self.regions[region])
+    }
+
+    fn former_of(&self, saved: SnapshotFigures) -> Option<&Former> {
+        (self.former.as_ref()).filter(|former| former.resizes_count == saved.resizes_count)
+    }
+
+    /// Whether a snapshot's record is known to have been there still when this was written.
+    pub(super) fn has(&self, position: u64, bytes: u64, saved: SnapshotFigures) -> bool {
         let (offset, own) = (self.offset_in_grid(position), Generation::of(position));
-        Grid::new(self.file_bytes)
-            .pieces(offset, bytes)
-            .map(|(region, _)| self.regions[region])
-            .all(|entry| match entry.generation {
-                _ if !entry.is_saved => false,
-                Generation::MIXED => {
-                    (self.former.as_ref()).is_none_or(|former| former.has(offset, bytes, own))
-                }
-                generation => Some(generation) == own,
-            })
+        let is_in_ring = (1..=self.ring_bytes).contains(&saved.ring_head.wrapping_sub(position));
+        // A region that is still mixed has not been reused since the last change of size.
+        let has_outlasted_resizes = || {
+            saved.resizes_count >= self.resizes_count
+                || (self.former_of(saved)).is_some_and(|former| former.has(offset, bytes, own))
+        };
+        (own.is_some() || is_in_ring)
+            && self
+                .entries_of(offset..offset + bytes)
+                .all(|entry| match entry.generation {
+                    _ if !entry.is_saved => false,
+                    Generation::MIXED => has_outlasted_resizes(),
+                    generation => Some(generation) == own,
+                })
     }
 
     /// The regions that no snapshot points into.
@@ -233,26 +278,28 @@ impl Header {
             .map(move |region| grid.span(region))
     }
 
-    /// The same file with another length.
-    pub(super) fn resized(&self, file_bytes: u64) -> Self {
-        let mut resized = Self {
-            ring_bytes: self.ring_bytes,
-            former: Some(Former {
+    /// The same file with another length. `saved` is from its last snapshot.
+    pub(super) fn resized(&self, file_bytes: u64, saved: SnapshotFigures) -> Self {
+        let former = match self.former_of(saved) {
+            Some(former) => former.clone().without_reused(self),
+            None => Former {
                 file_bytes: self.file_bytes,
                 marks: self.regions.iter().map(|entry| entry.mark()).collect(),
-            }),
+                resizes_count: self.resizes_count,
+            },
+        };
+        let mut resized = Self {
+            resizes_count: self.resizes_count.saturating_add(1),
+            ring_bytes: self.ring_bytes,
+            former: Some(former),
             ..Self::new(self.id, file_bytes)
         };
         if resized.file_bytes == self.file_bytes {
             return self.clone();
         }
-        let (old, new) = (Grid::new(self.file_bytes), Grid::new(resized.file_bytes));
+        let grid = Grid::new(resized.file_bytes);
         for (region, entry) in resized.regions.iter_mut().enumerate() {
-            let span = new.span(region);
-            let overlapped = || {
-                old.pieces(span.start, span.end - span.start)
-                    .map(|(one, _)| self.regions[one])
-            };
+            let overlapped = || self.entries_of(grid.span(region));
             *entry = RegionEntry {
                 generation: Generation::MIXED,
                 is_saved: overlapped().any(|one| one.is_saved),

@@ -9,7 +9,7 @@ use super::header::Generation;
 use super::planner::{Mailbox, Planner};
 use super::regions::Regions;
 use super::space::{Extent, Space, Stream};
-use super::{Header, Location, Queue, Segment};
+use super::{Header, Location, Queue, Segment, SnapshotFigures};
 use crate::Shares;
 
 /// How a file is used.
@@ -17,8 +17,8 @@ use crate::Shares;
 pub struct LogConfig {
     /// The length that it is to have. It must have at least that already.
     pub file_bytes: u64,
-    /// What [`Log::ring_head`] was for the snapshot that will be loaded.
-    pub ring_head: u64,
+    /// From the snapshot that will be loaded.
+    pub saved: SnapshotFigures,
     /// Another number at each start.
     pub random: u64,
     /// Writes have a limit.
@@ -58,8 +58,8 @@ pub struct Log {
 impl Log {
     /// The log of a file that has this header.
     pub fn new(found: Header, config: LogConfig) -> Arc<Self> {
-        let header = found.resized(config.file_bytes);
-        let regions = Regions::new(&header, found, config.ring_head);
+        let header = found.resized(config.file_bytes, config.saved);
+        let regions = Regions::new(&header, found);
         let space = Space::new(
             &header,
             Arc::clone(&regions),
@@ -85,9 +85,12 @@ impl Log {
         Arc::new(log)
     }
 
-    /// How far a file had been written while it had version 1. Snapshots keep this.
-    pub fn ring_head(&self) -> u64 {
-        self.regions.ring_head
+    /// What a new snapshot has to keep.
+    pub fn snapshot_figures(&self) -> SnapshotFigures {
+        SnapshotFigures {
+            resizes_count: self.header.resizes_count,
+            ..self.config.saved
+        }
     }
 
     /// Whether the file had another length at the start.
@@ -100,7 +103,16 @@ impl Log {
         self.dictionaries.bytes()
     }
 
-    /// Whether a record's room has not been given to others.
+    /// Whether a record of the snapshot that is loaded was still there at the start.
+    pub(crate) fn had_at_start(&self, location: &Location) -> bool {
+        (self.regions.found).has(
+            location.position,
+            location.record_bytes(),
+            self.config.saved,
+        )
+    }
+
+    /// Whether a record's room has not been given to others since the start.
     pub fn has(&self, location: &Location) -> bool {
         self.regions.has(location.position, location.record_bytes())
     }

@@ -28,7 +28,7 @@ mod writer;
 pub use aligned::{Aligned, BLOCK_BYTES};
 pub(crate) use compaction::{Compaction, Found};
 pub use fetch::{Availability, Fetch};
-pub use header::{Header, HeaderError};
+pub use header::{Header, HeaderError, SnapshotFigures};
 pub use log::{Log, LogConfig};
 pub(crate) use planner::{Quota, Victims};
 pub use queue::Queue;

@@ -16,9 +16,8 @@ const LIVE_BITS: u32 = 48;
 
 pub(crate) struct Regions {
     pub(super) grid: Grid,
-    /// The header at the start, and where the ring of version 1 had come to. They tell what mixed regions have.
+    /// The header at the start.
     pub(super) found: Header,
-    pub(super) ring_head: u64,
     all: Box<[Region]>,
     share_bytes: [AtomicU64; SHARES_MAX],
     evicted_bytes: AtomicU64,
@@ -40,7 +39,7 @@ struct Region {
 pub struct Pin(Arc<Regions>, usize);
 
 impl Regions {
-    pub(super) fn new(header: &Header, found: Header, ring_head: u64) -> Arc<Self> {
+    pub(super) fn new(header: &Header, found: Header) -> Arc<Self> {
         let grid = Grid::new(header.file_bytes);
         let all = header.regions.iter().map(|entry| Region {
             word: word_of(entry.generation).into(),
@@ -49,7 +48,6 @@ impl Regions {
         Arc::new(Self {
             grid,
             found,
-            ring_head,
             all: all.collect(),
             share_bytes: Default::default(),
             evicted_bytes: grid.bytes.into(),
@@ -72,18 +70,12 @@ impl Regions {
         self.grid.region_at(self.found.offset_in_grid(position))
     }
 
-    /// Whether a record's room has not been given away.
+    /// Whether a record that was there at the start, or was written since, still has its room.
     pub(super) fn has(&self, position: u64, bytes: u64) -> bool {
         let own = Generation::of(position);
-        let is_in_ring =
-            || (1..=self.found.ring_bytes).contains(&self.ring_head.wrapping_sub(position));
         self.pieces(position, bytes)
             .all(|(region, _)| match self.generation(region) {
-                // It was moved into a leftover.
-                Generation::MIXED if own == Some(Generation::MIXED) => true,
-                Generation::MIXED => {
-                    (own.is_some() || is_in_ring()) && self.found.has(position, bytes)
-                }
+                Generation::MIXED => true,
                 present => own == Some(present) && region < self.grid.count,
             })
     }

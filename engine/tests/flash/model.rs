@@ -5,7 +5,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use fulmar_engine::flash::{Fetch, Header, Log, LogConfig};
+use fulmar_engine::flash::{Fetch, Header, Log, LogConfig, SnapshotFigures};
 use fulmar_engine::{Cache, Config, Eviction, Expiry, KeyHasher, Reclaim, Time};
 
 pub(crate) const NOW: Time = Time(0);
@@ -15,6 +15,8 @@ pub(crate) struct Rig {
     pub(crate) cache: Cache,
     pub(crate) log: Arc<Log>,
     pub(crate) file: Vec<u8>,
+    /// From the last snapshot.
+    pub(crate) saved: SnapshotFigures,
     pub(crate) written_bytes: usize,
     turns_count: usize,
 }
@@ -24,6 +26,7 @@ impl Rig {
         Self::open(
             memory_bytes,
             (Header::new(7, file_bytes as u64).encode(), file_bytes),
+            SnapshotFigures::default(),
             eviction,
         )
     }
@@ -32,6 +35,7 @@ impl Rig {
     pub(crate) fn open(
         memory_bytes: usize,
         (mut file, file_bytes): (Vec<u8>, usize),
+        saved: SnapshotFigures,
         eviction: Eviction,
     ) -> Self {
         file.resize(file_bytes.max(file.len()), 0);
@@ -44,6 +48,7 @@ impl Rig {
             Header::decode(&file).expect("it is valid"),
             LogConfig {
                 file_bytes: file_bytes as u64,
+                saved,
                 random: 99 << 48,
                 ..LogConfig::default()
             },
@@ -53,6 +58,7 @@ impl Rig {
             cache,
             log,
             file,
+            saved,
             written_bytes: 0,
             turns_count: 0,
         }

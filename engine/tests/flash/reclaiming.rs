@@ -38,6 +38,7 @@ fn kept(rig: &mut Rig, numbers: impl Iterator<Item = usize>) -> usize {
 
 fn save(rig: &mut Rig, count: usize) -> Vec<(usize, Location)> {
     rig.cache.flush_flash();
+    rig.saved = rig.log.snapshot_figures();
     rig.log.note_snapshot();
     rig.log.note_snapshot_saved();
     rig.log.request_sync();
@@ -55,9 +56,9 @@ fn save(rig: &mut Rig, count: usize) -> Vec<(usize, Location)> {
 }
 
 fn restart(old: Rig, file_bytes: usize, stubs: &[(usize, Location)]) -> Rig {
-    let mut rig = Rig::open(MEMORY, (old.file, file_bytes), Eviction::Lru);
+    let mut rig = Rig::open(MEMORY, (old.file, file_bytes), old.saved, Eviction::Lru);
     for (number, location) in stubs {
-        rig.cache.set_on_flash(
+        rig.cache.load_on_flash(
             &rig.cache.key(&name(*number)),
             location,
             (LATER, Attributes::NONE),
@@ -158,6 +159,34 @@ fn a_second_crash_after_a_change_of_size_brings_back_no_overwritten_record() {
         assert_eq!(rig.cache.len(), count);
         assert!(kept(&mut rig, 0..percent(70)) > percent(10));
     }
+}
+
+#[test]
+fn crashes_between_changes_of_size_lose_only_overwritten_records() {
+    let mut rig = filled(percent(70), Eviction::Lru);
+    let stubs = save(&mut rig, percent(70));
+    fill(&mut rig, percent(70)..percent(130), |_| LEN, LATER);
+    let mut rig = restart(rig, FILE, &stubs);
+    let count = rig.cache.len();
+    for file_bytes in [FILE / 4 * 5, 3 * FILE, FILE, 2 * FILE, 2 * FILE] {
+        rig.write();
+        rig = restart(rig, file_bytes, &stubs);
+        assert_eq!(rig.cache.len(), count);
+    }
+    assert!(kept(&mut rig, 0..percent(70)) > percent(10));
+}
+
+#[test]
+fn what_was_overwritten_between_two_changes_of_size_stays_gone() {
+    let mut rig = filled(percent(70), Eviction::Lru);
+    let stubs = save(&mut rig, percent(70));
+    let mut rig = restart(rig, FILE / 4 * 5, &stubs);
+    fill(&mut rig, percent(70)..percent(150), |_| LEN, LATER);
+    for _ in 0..2 {
+        rig.write();
+        rig = restart(rig, 2 * FILE, &stubs);
+    }
+    assert!(kept(&mut rig, 0..percent(70)) > 0);
 }
 
 #[test]

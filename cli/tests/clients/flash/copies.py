@@ -66,6 +66,25 @@ def a_crash_brings_back_only_the_snapshot(context):
             require(count == len(found), f"{count} keys exist, but {len(found)} have values")
 
 
+@check(timeout=120, **ONCE)
+def crashes_between_changes_of_size_leave_no_key_without_its_value(context):
+    with flash_flags(flash_size="48MiB") as flags:
+        flags["snapshot_dir"] = flags["flash_dir"]
+        with crashing(context, **flags) as server, loaded(server.port) as link:
+            write(link, range(COUNT))
+            # The regions of the deleted values are reused first, and their neighbours stay.
+            send_all(link, [("SAVE",), *(("DEL", f"cold:{number}") for number in range(3_000, 4_000))])
+            write(link, range(COUNT, COUNT + COUNT // 4))
+        # Each crash is to come before the next snapshot, so that must fail.
+        file_of(flags).with_name("cache.snapshot.new").mkdir()
+        counts = []
+        for size in ("400MiB", "512MiB", "512MiB"):
+            with crashing(context, **flags | {"flash_size": size}) as server, loaded(server.port) as link:
+                require(link.call("SAVE") != b"OK", "SAVE")
+                counts += [link.ok("DBSIZE"), len(present(link, range(COUNT)))]
+        require(len(set(counts)) == 1 and counts[0] > COUNT / 4, f"the keys and the values at each start: {counts}")
+
+
 @check(timeout=60, **ONCE)
 def format_1_is_read(context):
     """It has a plain record, one with LZ4 alone, and some with a dictionary. Its zeros at the end are left out."""

@@ -47,13 +47,26 @@ impl Cache {
         };
         let is_stored = store().is_some();
         if !is_stored {
-            probe::report_eviction(|| Evicted {
-                key: key.bytes().to_vec(),
-                has_deadline: deadline.is_some(),
-                loss: probe::Loss::Record,
-            });
+            report_lost_record(key, deadline.is_some());
         }
         is_stored
+    }
+
+    /// The same for a location from a snapshot, whose record may have been overwritten before the start.
+    pub fn load_on_flash(
+        &mut self,
+        key: &Key<'_>,
+        location: &Location,
+        (expiry, attributes): (Expiry, Attributes),
+        now: Time,
+    ) -> bool {
+        let was_there = |tier: &Tier| location.is_valid() && tier.log.had_at_start(location);
+        if self.flash.as_deref().is_some_and(was_there) {
+            return self.set_on_flash(key, location, (expiry, attributes), now);
+        }
+        self.delete(key, now);
+        report_lost_record(key, matches!(expiry, Expiry::At(_)));
+        false
     }
 
     /// False if a victim has to be evicted.
@@ -192,4 +205,12 @@ impl Cache {
             .bytes_mut(handle, at, Stub::BYTES)
             .copy_from_slice(&stub.encode());
     }
+}
+
+fn report_lost_record(key: &Key<'_>, has_deadline: bool) {
+    probe::report_eviction(|| Evicted {
+        key: key.bytes().to_vec(),
+        has_deadline,
+        loss: probe::Loss::Record,
+    });
 }

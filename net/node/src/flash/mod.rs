@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
 use fulmar_engine::Time;
-use fulmar_engine::flash::{FlashStats, Header, Log, LogConfig};
+use fulmar_engine::flash::{FlashStats, Header, Log, LogConfig, SnapshotFigures};
 use fulmar_engine::limits::DICTIONARY_BYTES_MAX;
 use fulmar_shard::{Account, Budget, Charge, Flash};
 
@@ -85,10 +85,10 @@ pub(crate) struct OpenedFlash {
 }
 
 impl OpenedFlash {
-    /// `saved` is the file's id and its ring's head in the snapshot that will be loaded.
+    /// `saved` is what the snapshot that will be loaded says of the file.
     pub(crate) fn open(
         all: &Config,
-        saved: Option<(u64, u64)>,
+        saved: Option<(u64, SnapshotFigures)>,
         host: &dyn Host,
     ) -> Result<Option<Self>, String> {
         let open = |config: FlashConfig| {
@@ -113,9 +113,10 @@ impl OpenedFlash {
                 / DICTIONARY_BYTES_MAX;
             let log_config = LogConfig {
                 file_bytes: config.bytes_max,
-                ring_head: saved
+                saved: saved
                     .filter(|&(id, _)| id == header.id)
-                    .map_or(0, |(_, head)| head),
+                    .map(|(_, figures)| figures)
+                    .unwrap_or_default(),
                 random: host.random(),
                 is_rationed: config.write_limit.is_some(),
                 caches_count: all.shards.into(),

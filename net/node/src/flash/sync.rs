@@ -57,7 +57,7 @@ impl FlashFile {
     /// `request` asks for one, and is false if there are none.
     pub(crate) fn finish_resizing(&self, request: impl Fn() -> bool, now: Time) {
         let log = &self.tier.log;
-        // After another change of size, the header would no longer tell which records of the last snapshot were overwritten.
+        // After another change of size, the header would tell less exactly which records of the last snapshot were overwritten.
         if self.is_resized.swap(false, AcqRel) {
             request();
         }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use fulmar_cluster::{NodeId, RangeSet, ShardIndex};
 use fulmar_engine::Eviction;
+use fulmar_engine::flash::SnapshotFigures;
 use fulmar_shard::snapshot::{Contents, Damage, Occasion, Summary, read_id};
 use fulmar_shard::{Bug, Shard};
 
@@ -101,9 +102,9 @@ impl Found {
         found
     }
 
-    /// See [`Summary::flash`].
-    pub(crate) fn flash(&self) -> Option<(u64, u64)> {
-        self.contents.as_ref()?.summary.flash
+    /// See [`Summary::flash_file`].
+    pub(crate) fn flash(&self) -> Option<(u64, SnapshotFigures)> {
+        self.contents.as_ref()?.summary.flash_file()
     }
 
     /// Prepares the shards for the records. `flash_id` is that of the node's flash file.

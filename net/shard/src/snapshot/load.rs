@@ -291,7 +291,7 @@ impl Shard {
                 // If the log no longer has it, it is as good as evicted.
                 Kind::OnFlash => location(record.body, dictionaries)
                     .map(|location| {
-                        self.cache.set_on_flash(
+                        self.cache.load_on_flash(
                             key,
                             &location,
                             item_of(record, now).parts(),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use fulmar_cluster::replication::SavedCopy;
 use fulmar_cluster::{NodeId, RANGES_COUNT};
 use fulmar_engine::Dictionary;
+use fulmar_engine::flash::SnapshotFigures;
 
 use super::Format;
 use super::outline::{OUTLINE_LABEL, Outline};
@@ -18,6 +19,7 @@ pub(super) const FLUSH_LABEL: Label = Label::MAX;
 pub(super) const FLUSH_KEYS: [&[u8]; 2] = [b"asked", b"due"];
 const SAVING_KEY: &[u8] = b"saving";
 const MEMORY_KEY: &[u8] = b"memory";
+const RESIZES_KEY: &[u8] = b"resizes";
 
 /// When a snapshot was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +112,25 @@ impl Summary {
     /// The memory limit that it is known to fit; `None` if an earlier release wrote it.
     pub fn memory_bytes(&self) -> Option<u64> {
         self.figure(MEMORY_KEY)
+    }
+
+    /// The id of its flash file, and what it has kept of that.
+    pub fn flash_file(&self) -> Option<(u64, SnapshotFigures)> {
+        let (id, ring_head) = self.flash?;
+        let resizes_count = self.figure(RESIZES_KEY).unwrap_or(0);
+        Some((
+            id,
+            SnapshotFigures {
+                ring_head,
+                resizes_count,
+            },
+        ))
+    }
+
+    /// Records [`flash_file`](Self::flash_file).
+    pub fn set_flash_file(&mut self, id: u64, figures: SnapshotFigures) {
+        self.flash = Some((id, figures.ring_head));
+        self.set_figure(RESIZES_KEY, figures.resizes_count);
     }
 
     /// Records [`saving_ms`](Self::saving_ms).

@@ -329,12 +329,12 @@ impl Attempt {
             seeds: process.snapshots.seeds,
             node: process.cluster.as_ref().map(|shared| shared.own),
             libraries: dispatcher.scripts.library_records(),
-            flash: process
-                .flash
-                .as_ref()
-                .map(|flash| (flash.tier.log.header.id, flash.tier.log.ring_head())),
+            flash: None,
             streams,
         };
+        if let Some(log) = process.flash.as_ref().map(|flash| &flash.tier.log) {
+            summary.set_flash_file(log.header.id, log.snapshot_figures());
+        }
         summary.set_saving_ms(now.time.0 - self.began.0);
         let free_bytes = process.budget.available().max(0).unsigned_abs();
         summary.set_memory_bytes(process.budget.limit().saturating_sub(free_bytes) as u64);
