@@ -5,12 +5,14 @@ import os
 import shutil
 import signal
 import subprocess
+import time
 
 from checks import check
 from cluster import Cluster, Node
 from harness import require, wait_until
-from keeping.data import fill, require_same, state
+from keeping.data import fill, loaded, require_same, state
 from keeping.nodes import ONCE, senior_first, start_with_snapshots
+from keeping.snapshots import crashing
 from redis_py import equal
 from returning.setup import LAYOUTS, by_role, kept_file, saving_cluster, total, write
 
@@ -124,6 +126,26 @@ def a_stop_reports_late_keys_that_wait_for_room(context):
         bring_back(cluster, late)
         equal((code, other.call("DBSIZE")), (4, 3_500), "the exit code, and the keys after the next start")
         late.terminate()
+
+
+@check(timeout=100, **ONCE)
+def late_keys_stay_old_in_a_snapshot_with_new_ones(context):
+    """The node takes writes for some ranges, while its late keys of others wait for room."""
+    with saving_cluster(context, 3, replicas=0, eviction="noeviction", max_memory="24MiB") as cluster:
+        late, other, _ = by_role(cluster)
+        old_keys = [f"{{key}}old:{number}" for number in range(3_500)]
+        write(late, (("SET", key, os.urandom(4_000)) for key in old_keys))
+        go_on_without(cluster, late)
+        write(other, (("SET", f"{{key}}new:{number}", os.urandom(4_000)) for number in range(3_500)))
+        time.sleep(4)
+        late.start()
+        wait_until(lambda: late in cluster.owners(ask=other), 30, "it is a primary again", 0.1)
+        new_key = cluster.key_of(late)
+        write(late, [("SET", new_key, 1), ("SAVE",)])
+        require(not late.is_ready(), "it has caught up")
+        late.kill()
+        with crashing(context, snapshot_dir=late.flags["snapshot_dir"], snapshot_max_age=4) as server, loaded(server.port) as link:
+            equal([link.ok("EXISTS", new_key), link.ok("EXISTS", *old_keys)], [1, 0], "the new keys, and the old ones")
 
 
 @check(timeout=100, **ONCE)

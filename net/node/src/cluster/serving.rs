@@ -38,8 +38,37 @@ impl Serving {
 pub(crate) struct ServingLease {
     state: AtomicU8,
     renewed_at: AtomicU64,
-    /// When the node's keys were last current; 0 if that is unknown. A snapshot's may be older than the clock.
-    current_at: AtomicI64,
+    /// That of the copies that count as complete.
+    pub(crate) keys_age: KeysAge,
+    /// That of the others, which an absence has left behind.
+    pub(crate) stale_keys_age: KeysAge,
+}
+
+/// When some keys were last current; 0 if that is unknown. A snapshot's may be older than the clock.
+#[derive(Debug, Default)]
+pub(crate) struct KeysAge(AtomicI64);
+
+impl KeysAge {
+    /// Notes that the keys are current. After a gap their node must also have caught up.
+    pub(crate) fn renew(&self, now: Time, is_catching_up: bool) {
+        if self.ms(now) == 0 || !is_catching_up {
+            self.set(now, 0);
+        }
+    }
+
+    pub(crate) fn set(&self, now: Time, age_ms: u64) {
+        let at = now.0.cast_signed().saturating_sub_unsigned(age_ms);
+        self.0.store(at, SeqCst);
+    }
+
+    /// For how long the keys may have missed writes, pauses of the process included.
+    pub(crate) fn ms(&self, now: Time) -> u64 {
+        let current_at = self.0.load(SeqCst);
+        match u64::try_from(now.0.cast_signed().saturating_sub(current_at)) {
+            Ok(ms) if current_at != 0 && ms > PAUSE_MS => ms,
+            _ => 0,
+        }
+    }
 }
 
 impl ServingLease {
@@ -62,27 +91,6 @@ impl ServingLease {
 
     pub(crate) fn renew(&self, now: Time) {
         self.renewed_at.store(now.0, SeqCst);
-    }
-
-    /// Notes that the keys are current, if the node takes writes. After a gap it must also have caught up.
-    pub(crate) fn follow_keys(&self, now: Time, is_catching_up: impl FnOnce() -> bool) {
-        if self.get().executes(true) && (self.outdated_ms(now) == 0 || !is_catching_up()) {
-            self.set_keys_age(now, 0);
-        }
-    }
-
-    pub(crate) fn set_keys_age(&self, now: Time, age_ms: u64) {
-        let at = now.0.cast_signed().saturating_sub_unsigned(age_ms);
-        self.current_at.store(at, SeqCst);
-    }
-
-    /// For how long the keys may have missed writes, pauses of the process included.
-    pub(crate) fn outdated_ms(&self, now: Time) -> u64 {
-        let current_at = self.current_at.load(SeqCst);
-        match u64::try_from(now.0.cast_signed().saturating_sub(current_at)) {
-            Ok(ms) if current_at != 0 && ms > PAUSE_MS => ms,
-            _ => 0,
-        }
     }
 
     pub(crate) fn unrenewed_ms(&self, now: Time) -> u64 {
@@ -113,40 +121,29 @@ impl ServingLease {
 
 #[cfg(test)]
 mod tests {
-    use super::{PAUSE_MS, Serving, ServingLease, Time};
+    use super::{KeysAge, PAUSE_MS, Serving, ServingLease, Time};
 
     #[test]
-    fn keys_age_until_their_node_takes_writes_and_has_caught_up() {
-        let lease = ServingLease::default();
-        lease.follow_keys(Time(1_000), || false);
-        assert_eq!(lease.outdated_ms(Time(5_000)), 0);
+    fn keys_age_until_their_node_has_caught_up() {
+        let age = KeysAge::default();
+        assert_eq!(age.ms(Time(5_000)), 0);
 
-        lease.set(Serving::Everything);
-        lease.follow_keys(Time(5_000), || false);
-        assert_eq!(lease.outdated_ms(Time(5_000 + PAUSE_MS)), 0);
-        assert_eq!(lease.outdated_ms(Time(65_000)), 60_000);
+        age.renew(Time(5_000), false);
+        assert_eq!(age.ms(Time(5_000 + PAUSE_MS)), 0);
+        age.renew(Time(65_000), true);
+        assert_eq!(age.ms(Time(66_000)), 61_000);
 
-        for (serving, is_catching_up) in [
-            (Serving::Unconfirmed, false),
-            (Serving::Reads, false),
-            (Serving::Everything, true),
-        ] {
-            lease.set(serving);
-            lease.follow_keys(Time(65_000), || is_catching_up);
-            assert_eq!(lease.outdated_ms(Time(66_000)), 61_000);
-        }
-
-        lease.follow_keys(Time(66_000), || false);
+        age.renew(Time(66_000), false);
         // New copies of a node that was not away have nothing outdated.
-        lease.follow_keys(Time(66_400), || true);
-        assert_eq!(lease.outdated_ms(Time(66_800)), 0);
+        age.renew(Time(66_400), true);
+        assert_eq!(age.ms(Time(66_800)), 0);
     }
 
     #[test]
     fn loaded_keys_may_be_older_than_the_clock() {
-        let lease = ServingLease::default();
-        lease.set_keys_age(Time(1_000), 60_000);
-        assert_eq!(lease.outdated_ms(Time(2_000)), 61_000);
+        let age = KeysAge::default();
+        age.set(Time(1_000), 60_000);
+        assert_eq!(age.ms(Time(2_000)), 61_000);
     }
 
     #[test]

@@ -326,7 +326,7 @@ impl<'n> Control<'n> {
         self.follow_step_downs(now);
         self.publish_state(now);
         self.shared.lease.renew(now);
-        self.shared.lease.follow_keys(now, || self.is_catching_up());
+        self.renew_keys_age(now);
         self.publish_status(now);
         self.count_unmerged(now);
         self.note_members_down();
@@ -479,6 +479,7 @@ impl<'n> Control<'n> {
                     }
                     self.follow_restart(&topology, now);
                     self.keep_moved_ranges(&topology, now);
+                    self.note_stale_ranges(&topology);
                     self.note_succession(&topology);
                     self.newest = Some(Arc::clone(&topology));
                     self.begin(Work::Install(topology), now);

@@ -15,7 +15,7 @@ const KEPT_MS_MAX: u64 = 30 * 60_000;
 
 #[derive(Default)]
 pub(super) struct MovedRanges {
-    kept: RangeSet,
+    pub(super) kept: RangeSet,
     moved_at: Time,
     was_member: bool,
     /// Another node waits to hear what this one has saved.

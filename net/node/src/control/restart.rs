@@ -7,6 +7,7 @@ use super::Control;
 use super::capacity::report_small_primaries;
 use crate::cluster::board::Work;
 use crate::config::snapshots::SnapshotConfig;
+use crate::locks::lock;
 use crate::snapshots::Restored;
 
 #[derive(Default)]
@@ -27,6 +28,7 @@ impl Control<'_> {
                 ranges,
                 occasion,
                 age_ms,
+                stale_age_ms,
                 bytes,
             }) = self.process.snapshots.take_restored()
         {
@@ -40,23 +42,41 @@ impl Control<'_> {
                 current_at: (occasion == Occasion::Stop).then_some((now, age_ms)),
             };
             if occasion != Occasion::ClusterStop {
-                self.shared.lease.set_keys_age(now, age_ms);
+                self.shared.lease.keys_age.set(now, age_ms);
             }
+            self.shared.lease.stale_keys_age.set(now, stale_age_ms);
             self.coordinator
                 .handle_restored(now, ranges, occasion == Occasion::ClusterStop);
         }
     }
 
-    /// Whether its snapshots should count as old as its oldest copies. Not those of a primary: a snapshot has only one
-    /// age, and no other may have the primary's writes.
-    pub(super) fn is_catching_up(&self) -> bool {
-        let is_primary = |topology: &Topology| {
-            topology
-                .ranges()
-                .any(|(_, copies)| copies.primary == self.shared.own)
-        };
-        (self.has_learners || self.process.merges_count() > 0)
-            && !self.installed.as_deref().is_some_and(is_primary)
+    /// Keeps the times by which snapshots are dated up to date, while the node takes writes.
+    pub(super) fn renew_keys_age(&self, now: Time) {
+        let lease = &self.shared.lease;
+        if !lease.get().executes(true) {
+            return;
+        }
+        lease.keys_age.renew(now, false);
+        // If the branch is discarded, its copies lack all that the other side has written.
+        if !self.coordinator.is_provisional() {
+            let is_catching_up = self.has_learners || self.process.merges_count() > 0;
+            lease
+                .stale_keys_age
+                .renew(now, is_catching_up || self.has_work());
+        }
+    }
+
+    /// Tells the next snapshots in which ranges the node may have keys from before an absence.
+    pub(super) fn note_stale_ranges(&self, next: &Topology) {
+        let own = self.shared.own;
+        // One from before the node's start says nothing new.
+        if next.member(own).is_none() || next.is_life_of(own, self.shared.incarnation) {
+            lock(&self.process.snapshots.state).stale_ranges = Range::all()
+                .filter(|&range| {
+                    !next.copies(range).is_complete_at(own) && !self.moved.kept.contains(range)
+                })
+                .collect();
+        }
     }
 
     /// To be called before a topology is installed.

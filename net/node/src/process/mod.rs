@@ -337,7 +337,7 @@ impl Process {
         let outdated_ms = self
             .cluster
             .as_ref()
-            .map_or(0, |shared| shared.lease.outdated_ms(now.cluster_time()));
+            .map_or(0, |shared| shared.lease.keys_age.ms(now.cluster_time()));
         let unix_ms = now.unix_ms.max(0).cast_unsigned();
         unix_ms.saturating_sub(outdated_ms)
     }

@@ -22,6 +22,8 @@ pub(crate) struct Found {
     pub(super) contents: Option<Contents>,
     /// Only the keys that may not be evicted are loaded.
     pub(super) skips_evictable: bool,
+    /// The ranges whose keys are too old, although the snapshot is not.
+    pub(super) outdated_ranges: RangeSet,
     /// Clients are served while it is loaded.
     pub(super) serves_early: bool,
     /// About all of its items will be loaded.
@@ -51,6 +53,7 @@ impl Found {
         let mut found = Self {
             contents: None,
             skips_evictable: false,
+            outdated_ranges: RangeSet::EMPTY,
             serves_early: false,
             is_likely_whole: false,
             lacks_flash: false,
@@ -89,6 +92,7 @@ impl Found {
                 found.is_likely_whole =
                     !found.skips_evictable && contents.bytes_count() <= config.memory_bytes_max;
                 let summary = &contents.summary;
+                found.outdated_ranges = outdated_ranges(summary, snapshots, host);
                 found.serves_early = snapshots.serves_while_loading
                     && reason_to_wait(summary, policies, config)
                         .inspect(|why| tracing::warn!("clients wait for the snapshot to load despite --serve-while-loading, since {why}"))
@@ -201,6 +205,18 @@ fn check_age(
             "writes may have followed it, and it is {seconds} s old; --snapshot-max-age is {seconds_max}"
         ))
     }
+}
+
+/// To be called after [`check_age`], which corrects the occasion.
+fn outdated_ranges(summary: &Summary, config: &SnapshotConfig, host: &dyn Host) -> RangeSet {
+    let is_old = |&(_, unix_ms): &(RangeSet, u64)| {
+        (host.unix_time().as_millis()).saturating_sub(unix_ms.into())
+            >= config.age_max_for(summary.saving_ms()).as_millis()
+    };
+    summary
+        .stale_ranges()
+        .filter(|stale| summary.occasion == Occasion::Running && is_old(stale))
+        .map_or(RangeSet::EMPTY, |(ranges, _)| ranges)
 }
 
 fn mark_of(id: u64) -> Vec<u8> {

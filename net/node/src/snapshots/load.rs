@@ -26,6 +26,8 @@ pub(crate) struct Load {
     pub(crate) reading_count: AtomicUsize,
     /// The rest of this pass would be in vain.
     pub(crate) is_abandoned: AtomicBool,
+    /// Records were left out because their range is too old.
+    pub(crate) has_outdated: AtomicBool,
     pub(crate) damage: Mutex<Option<Damage>>,
     /// The ranges of which items were left out that other copies may have.
     pub(crate) incomplete: Mutex<RangeSet>,
@@ -43,6 +45,7 @@ impl Load {
             used_bytes: AtomicU64::new(0),
             reading_count: AtomicUsize::new(cores_count),
             is_abandoned: AtomicBool::new(false),
+            has_outdated: AtomicBool::new(false),
             damage: Mutex::new(None),
             incomplete: Mutex::default(),
         }

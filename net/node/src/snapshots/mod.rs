@@ -48,6 +48,8 @@ pub(crate) struct Snapshots {
     pub(super) primaries: RangeSet,
     /// See [`Found::skips_evictable`].
     pub(super) skips_evictable: bool,
+    /// See [`Found::outdated_ranges`].
+    pub(super) outdated_ranges: RangeSet,
     /// See [`Found::lacks_flash`].
     pub(super) lacks_flash: bool,
     /// See [`Found::current_unix_ms`].
@@ -77,6 +79,8 @@ pub(crate) struct State {
     pub(super) saved_ranges: RangeSet,
     /// Those of them that had moved away before the node's start, and that no holder is known to have saved.
     pub(super) orphans: RangeSet,
+    /// The ranges of which the node has no complete copy. Their keys, if any, may be from before an absence.
+    pub(super) stale_ranges: RangeSet,
     /// The file that is being closed must be kept.
     pub(super) keeps_closing: bool,
     /// The id of a kept file whose mark could not be written, and when to try again.
@@ -113,6 +117,8 @@ pub(crate) struct Restored {
     pub(crate) ranges: RangeSet,
     pub(crate) occasion: Occasion,
     pub(crate) age_ms: u64,
+    /// That of its oldest range.
+    pub(crate) stale_age_ms: u64,
     pub(crate) bytes: u64,
 }
 
@@ -153,6 +159,7 @@ impl Snapshots {
             seeds: found.seeds,
             primaries: found.primaries,
             skips_evictable: found.skips_evictable,
+            outdated_ranges: found.outdated_ranges,
             lacks_flash: found.lacks_flash,
             is_kept: found.is_kept,
             current_unix_ms: found.current_unix_ms,
@@ -168,6 +175,7 @@ impl Snapshots {
                 restored: None,
                 saved_ranges: RangeSet::EMPTY,
                 orphans: RangeSet::EMPTY,
+                stale_ranges: RangeSet::EMPTY,
                 keeps_closing: false,
                 unmarked: None,
                 is_unused: false,

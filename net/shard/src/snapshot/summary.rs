@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fulmar_cluster::replication::SavedCopy;
-use fulmar_cluster::{NodeId, RANGES_COUNT};
+use fulmar_cluster::{NodeId, RANGES_COUNT, RangeSet};
 use fulmar_engine::Dictionary;
 use fulmar_engine::flash::SnapshotFigures;
 
@@ -20,6 +20,8 @@ pub(super) const FLUSH_KEYS: [&[u8]; 2] = [b"asked", b"due"];
 const SAVING_KEY: &[u8] = b"saving";
 const MEMORY_KEY: &[u8] = b"memory";
 const RESIZES_KEY: &[u8] = b"resizes";
+/// A set of ranges follows it.
+const STALE_KEY: &[u8] = b"stale";
 
 /// When a snapshot was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +114,19 @@ impl Summary {
     /// The memory limit that it is known to fit; `None` if an earlier release wrote it.
     pub fn memory_bytes(&self) -> Option<u64> {
         self.figure(MEMORY_KEY)
+    }
+
+    /// The ranges in which its node had not caught up after an absence, and the Unix time in milliseconds at which their keys were last current.
+    pub fn stale_ranges(&self) -> Option<(RangeSet, u64)> {
+        let mut figures = self.streams.first()?.deadlines.get(&FLUSH_LABEL)?.iter();
+        figures.find_map(|(key, &unix_ms)| {
+            Some((RangeSet::decode(key.strip_prefix(STALE_KEY)?)?, unix_ms))
+        })
+    }
+
+    /// Records [`stale_ranges`](Self::stale_ranges).
+    pub fn set_stale_ranges(&mut self, ranges: &RangeSet, unix_ms: u64) {
+        self.set_figure(&[STALE_KEY, &ranges.encode()].concat(), unix_ms);
     }
 
     /// The id of its flash file, and what it has kept of that.

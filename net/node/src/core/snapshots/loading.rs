@@ -318,6 +318,12 @@ impl Reader {
                 "the snapshot's evictable keys are left out, since it is older than --snapshot-max-age. {KEPT}"
             );
         }
+        let has_outdated = self.load.has_outdated.load(Ordering::Relaxed);
+        if has_outdated {
+            tracing::warn!(
+                "some keys are left out, since they are older than --snapshot-max-age: the node had not caught up on their ranges when it saved the snapshot. {KEPT}"
+            );
+        }
         if process.cluster.is_none()
             && let missing @ 1.. = summary.missing_ranges_count()
         {
@@ -329,8 +335,9 @@ impl Reader {
         let mut state = lock(&snapshots.state);
         (state.load, state.ended_at) = (None, dispatcher.now().time);
         // The next snapshot would leave out the copies that lack their values on flash.
-        let is_partial =
-            snapshots.skips_evictable || snapshots.lacks_flash && process.cluster.is_some();
+        let is_partial = snapshots.skips_evictable
+            || has_outdated
+            || snapshots.lacks_flash && process.cluster.is_some();
         // The cluster may discard the writes of a branch.
         let is_provisional = summary
             .copies()
@@ -342,19 +349,19 @@ impl Reader {
             state.stats.saved_unix_ms = snapshots.current_unix_ms;
             state.stats.saved_bytes = self.load.contents.bytes_count();
             // Loading does not count, or a large node would always be too late.
-            let age_ms = dispatcher
-                .now()
-                .unix_ms
-                .max(0)
-                .unsigned_abs()
-                .saturating_sub(snapshots.current_unix_ms)
-                .saturating_sub(ms);
+            let now_unix_ms = dispatcher.now().unix_ms.max(0).unsigned_abs();
+            let age_ms_of = |unix_ms| now_unix_ms.saturating_sub(unix_ms).saturating_sub(ms);
+            let (stale_ranges, stale_unix_ms) = summary
+                .stale_ranges()
+                .unwrap_or((RangeSet::EMPTY, snapshots.current_unix_ms));
+            state.stale_ranges = stale_ranges;
             state.saved_ranges = ranges.clone();
             (state.restored, state.is_unused) = (
                 Some(Restored {
                     ranges,
                     occasion: summary.occasion,
-                    age_ms,
+                    age_ms: age_ms_of(snapshots.current_unix_ms),
+                    stale_age_ms: age_ms_of(stale_unix_ms),
                     bytes: self.load.contents.bytes_count(),
                 }),
                 true,
@@ -374,12 +381,23 @@ impl Reader {
 /// Removes the records that are too old, or whose values were on a flash file that is gone.
 fn leave_out_unusable(records: &mut Vec<Placed<'_>>, load: &Load, process: &Process) {
     let snapshots = &process.snapshots;
-    if !snapshots.skips_evictable && !snapshots.lacks_flash {
+    let outdated = Some(&snapshots.outdated_ranges).filter(|ranges| !ranges.is_empty());
+    if !snapshots.skips_evictable && !snapshots.lacks_flash && outdated.is_none() {
         return;
     }
     let (shares, mut incomplete) = (process.budget.shares(), lock(&load.incomplete));
+    let spares_protected = (snapshots.config.as_ref()).is_some_and(|one| one.has_default_age);
     let unusable = records.extract_if(.., |record| {
-        snapshots.skips_evictable && record.is_evictable(&shares, process.config.eviction)
+        let is_evictable = || record.is_evictable(&shares, process.config.eviction);
+        // A single server computes other ranges than the cluster did.
+        let is_outdated = outdated
+            .is_some_and(|ranges| ranges.contains(Range::of(record.key.bytes())))
+            && (!spares_protected || is_evictable());
+        if is_outdated {
+            load.has_outdated.store(true, Ordering::Relaxed);
+        }
+        is_outdated
+            || snapshots.skips_evictable && is_evictable()
             || snapshots.lacks_flash && record.location().is_some()
     });
     unusable

@@ -335,6 +335,14 @@ impl Attempt {
         if let Some(log) = process.flash.as_ref().map(|flash| &flash.tier.log) {
             summary.set_flash_file(log.header.id, log.snapshot_figures());
         }
+        if let Some(shared) = process
+            .cluster
+            .as_ref()
+            .filter(|_| !state.stale_ranges.is_empty())
+            && let age_ms @ 1.. = shared.lease.stale_keys_age.ms(now.cluster_time())
+        {
+            summary.set_stale_ranges(&state.stale_ranges, unix_ms.saturating_sub(age_ms));
+        }
         summary.set_saving_ms(now.time.0 - self.began.0);
         let free_bytes = process.budget.available().max(0).unsigned_abs();
         summary.set_memory_bytes(process.budget.limit().saturating_sub(free_bytes) as u64);
