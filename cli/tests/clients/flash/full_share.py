@@ -73,6 +73,7 @@ def a_long_value_stays_while_the_share_shrinks(context):
             link.ok("SET", "app:long", os.urandom(15 << 20))
             time.sleep(0.5)
             require(link.ok("DEL", "app:long") == 1, f"lap {lap}: the newest key was evicted")
+            require(info(link, "evicted_keys") == 0, f"lap {lap}: {info(link, 'evicted_keys')} keys were evicted")
             send_all(link, [("SET", *pair) for pair in pairs(f"app:{lap}", 6_000)])
 
 
