@@ -1,7 +1,7 @@
 //! Divides each share's memory between the shards.
 //!
 //! A share at one of its limits evicts its own items in the shard that writes, so its parts would never change. Therefore the shard
-//! with its oldest items gives up pages, which the others then take. A share above its maximum shrinks in all shards
+//! with its oldest items gives up pages, which the others then take. A share far above its maximum shrinks in all shards
 //! that have old items.
 
 use fulmar_engine::limits::{PAGE_BYTES, SHARES_MAX};
@@ -11,7 +11,9 @@ use fulmar_engine::{Cache, ShareId};
 const TOLERANCE_DIVISOR: u64 = 3;
 /// A shard whose items have less than this fraction of another's age keeps them while the share shrinks.
 const YOUNG_DIVISOR: u64 = 8;
-/// A shard gives up at most this fraction of its part at a time.
+/// The shard with the oldest items pays for an excess alone if that takes at most this fraction of its part.
+const SMALL_EXCESS_DIVISOR: usize = 3;
+/// A shard gives up at most this fraction of its part at a time for the others' writes.
 const STEP_DIVISOR: usize = 16;
 /// A share shrinks only once all but this fraction has reached its pages. Leased items may take long.
 const STRAYS_DIVISOR: usize = 256;
@@ -80,6 +82,14 @@ impl ShareBalance {
             return 0;
         }
         if excess_pages > 0 {
+            // Ages are rough, and even one page could cost another shard a long value that it has just stored.
+            let oldest_pays_all = parts.clone().any(|other| {
+                other.idle_bytes == oldest_idle_bytes
+                    && excess_pages * PAGE_BYTES <= other.bytes / SMALL_EXCESS_DIVISOR
+            });
+            if oldest_pays_all {
+                return usize::from(is_oldest) * excess_pages * PAGE_BYTES;
+            }
             let pages = excess_pages * (own.bytes / PAGE_BYTES) / (used_bytes / PAGE_BYTES);
             return pages.max(is_oldest.into()) * PAGE_BYTES;
         }
