@@ -138,12 +138,12 @@ def what_is_deleted_at_a_full_small_node_stays_gone(context):
         equal([small.call("EXISTS", *keys[:100]), small.call("DBSIZE")], [0, len(keys) - 100], "deleted keys, and all")
 
 
-def fail_over_to_small_node(cluster):
+def fail_over_to_small_node(cluster, prefix="key:"):
     """Kills a primary that has saved more keys than its replica can hold. Returns these keys."""
     large, small, voter = cluster.nodes
     small.flags["max_memory"], voter.flags["vote_only"] = "24MiB", True
     start_with_snapshots(cluster)
-    keys = [f"key:{number}" for number in range(8_000)]
+    keys = [f"{prefix}{number}" for number in range(8_000)]
     write(large, [*(("SET", key, os.urandom(4_000)) for key in keys), ("SAVE",)])
     large.kill()
     wait_until(lambda: cluster.owners() == [small], 20, "its replica takes over", 0.1)
@@ -279,4 +279,19 @@ def deletions_make_room_at_a_full_successor(context):
         wait_until(lambda: isinstance(large.call("DBSIZE", timeout=30), int), 50, "the large node serves", 0.1)
         counts = [large.call("EXISTS", *keys, timeout=30) for keys in (old[:2_500], old[2_500:], new)]
         equal(counts, [0, len(old) - 2_500, len(new)], "the deleted, the other old and the new keys")
+        large.call("FLUSHALL")
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def many_deletions_in_one_range_cost_a_successor_no_other_key(context):
+    """Their names take more than a 32nd of the memory that the successor has for names."""
+    with Cluster(context, 3, start=False, layout="whole", eviction="noeviction", minority="refuse", max_memory="64MiB") as cluster:
+        large, small, voter = cluster.nodes
+        keys = fail_over_to_small_node(cluster, "{one range}key:")
+        missing = (f"{{one range}}missing:{number}" for number in range(4_000))
+        write(small, [("DEL", *keys[:1_000], *missing)])
+        large.start()
+        wait_until(lambda: cluster.owners(voter) == [large], 30, "the small node steps down", 0.1)
+        wait_until(lambda: isinstance(large.call("DBSIZE", timeout=30), int), 50, "the large node serves", 0.1)
+        equal([large.call("EXISTS", *keys[:1_000]), large.call("DBSIZE")], [0, len(keys) - 1_000], "deleted keys, and all")
         large.call("FLUSHALL")

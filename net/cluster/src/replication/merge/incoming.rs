@@ -125,9 +125,9 @@ impl Replication {
                 .into());
             }
             (Request::Items, Some(copy)) => return self.store_items(copy, rest, store, now),
-            (Request::Gap, Some(copy)) => copy
-                .add_gap_part(rest, self.limits.changed_keys_bytes_max / MERGES_AT_ONCE)
-                .map(|()| 0)?,
+            (Request::Gap, Some(copy)) => {
+                copy.add_gap_part(rest, self.room_for_gaps()).map(|()| 0)?
+            }
             (Request::Items | Request::Gap, None) | (Request::Offer(_), Some(_)) => {
                 return Err(ReplicationError::OutOfRange);
             }
@@ -157,6 +157,20 @@ impl Replication {
             Step::Repeat
         }
         .into())
+    }
+
+    /// The memory for the gaps of the late copy whose request is being executed. One range may have all of its core's names,
+    /// and without its deletions, every key that the copy lacks counts as deleted. So it gets all that the other copies leave.
+    fn room_for_gaps(&self) -> usize {
+        let bytes_max = self.limits.changed_keys_bytes_max;
+        let others = self.merges.incoming.values();
+        let used_bytes = others
+            .filter_map(|one| one.copy.as_ref())
+            .map(|copy| copy.gaps.heap_bytes())
+            .sum();
+        bytes_max
+            .saturating_sub(used_bytes)
+            .max(bytes_max / MERGES_AT_ONCE)
     }
 
     pub(super) fn send_replies(
