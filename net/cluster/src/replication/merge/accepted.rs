@@ -50,7 +50,7 @@ pub(super) enum Knowledge {
 }
 
 impl Accepted {
-    /// Whether the merge goes on behind an item without room. That takes a request for each item, so only the first attempt of a live copy does.
+    /// Whether the merge goes on behind an item without room. That takes a request for each such item, so only the first attempt of a live copy does.
     pub(super) fn may_skip(&self) -> bool {
         self.copy.is_live && self.head.newest < self.copy.point
     }

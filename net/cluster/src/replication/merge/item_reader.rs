@@ -20,8 +20,10 @@ pub(super) struct ItemReader {
     /// The keys that are not sent yet. The last is next.
     names: Vec<Box<[u8]>>,
     begun: Option<BegunValue>,
-    /// A request ends with its first item, since a primary reads no further than one without room.
-    sends_singly: bool,
+    /// The keys of the present request, each with the number of items that end before it.
+    sent: Vec<(Box<[u8]>, usize)>,
+    /// The last request had an item without room. The next item probably has none either, so it goes alone.
+    has_skipped: bool,
 }
 
 #[derive(Default)]
@@ -53,12 +55,12 @@ impl Settled {
 }
 
 impl ItemReader {
-    /// One that puts each item into a request of its own.
-    pub(super) fn singly() -> Self {
-        Self {
-            sends_singly: true,
-            ..Self::default()
-        }
+    /// The primary had no room for the item behind the settled ones, and has read no further. The rest is sent again.
+    pub(super) fn skip(&mut self, settled_count: u32) {
+        let unread = self.sent.drain(..).rev();
+        let unread = unread.take_while(|&(_, before)| before > settled_count as usize);
+        self.names.extend(unread.map(|(name, _)| name));
+        (self.begun, self.has_skipped) = (None, true);
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -76,9 +78,11 @@ impl ItemReader {
         if store.lacks_ages() {
             return out;
         }
+        let sends_singly = std::mem::take(&mut self.has_skipped);
+        self.sent.clear();
         while out.len() < MERGE_STEP_BYTES
             && !self.is_done()
-            && (!self.sends_singly || settled.unanswered.is_empty())
+            && (!sends_singly || settled.unanswered.is_empty())
         {
             let Some(name) = self.names.last() else {
                 (self.names, self.cursor) = store.names_from(range, self.cursor);
@@ -96,6 +100,7 @@ impl ItemReader {
             .concat();
             let hash = settled.hashes.hasher().hash_one(&key);
             let is_settled = settled.hashes.contains(&hash);
+            let before = settled.unanswered.len();
             let mut push = |kind: EntryKind<'_>| {
                 let is_last = ends_item(kind);
                 settled.unanswered.extend(is_last.then_some(hash));
@@ -111,7 +116,7 @@ impl ItemReader {
             };
             if is_settled {
                 push(EntryKind::Touch { key: &key });
-                self.names.pop();
+                self.sent.extend(self.names.pop().zip(Some(before)));
                 continue;
             }
             if !store.want(range, name, Wanted::Now) {
@@ -123,7 +128,7 @@ impl ItemReader {
             });
             if self.begun.is_none() {
                 store.want(range, name, Wanted::NoMore);
-                self.names.pop();
+                self.sent.extend(self.names.pop().zip(Some(before)));
             }
         }
         out

@@ -75,7 +75,7 @@ pub(super) enum Step {
     Finish,
     /// Begin again after a pause: the primary has forgotten this merge, or has no room.
     Restart,
-    /// An item had no room. Go on, one item at a time, since the rest may make room. `End` is then answered with `Restart`.
+    /// An item had no room. Go on behind it, since the rest may make room. `End` is then answered with `Restart`.
     Skip,
 }
 

@@ -80,11 +80,10 @@ impl Outgoing {
             && self.reply.is_some_and(|reply| reply.step == Step::Finish)
     }
 
-    /// The first refusal leaves the rest of its request unread, so the walk begins again.
-    fn skip(&mut self) {
-        self.request = Vec::new();
-        if !std::mem::replace(&mut self.has_skipped, true) {
-            self.stage = Stage::Items(Box::new(ItemReader::singly()));
+    fn skip(&mut self, settled_count: u32) {
+        (self.request, self.has_skipped) = (Vec::new(), true);
+        if let Stage::Items(reader) = &mut self.stage {
+            reader.skip(settled_count);
         }
     }
 
@@ -309,7 +308,7 @@ impl Replication {
             match reply.step {
                 Step::Next => one.request = Vec::new(),
                 Step::Repeat => {}
-                Step::Skip => one.skip(),
+                Step::Skip => one.skip(reply.settled_count),
                 Step::Restart => {
                     if subject == Subject::LateCopy
                         && (one.has_skipped || !matches!(one.stage, Stage::End))
