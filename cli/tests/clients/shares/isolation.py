@@ -70,6 +70,28 @@ def a_full_queue_refuses_only_its_writers_and_each_whole(context):
 
 
 @check(timeout=60, **ONCE)
+def renames_to_longer_names_stay_within_the_reserve(context):
+    """A long value may begin its move while half of the reserve is in use."""
+    for length, suffix, mib_max in ((500, "x" * 500, 14.25), (34_000, "x" * 15_000, 15.25)):
+        with context.serve(max_memory="64MiB", shares="jobs PREFIX bull: MAX 12mb POLICY noeviction") as server, Connection(server.port) as link:
+            keys = [f"bull:{number}" for number in range(12 * MIB // length)]
+            count = frames(link, (("SET", key, random.randbytes(length)) for key in keys)).count(b"+OK\r\n")
+            require(b"+OK\r\n" in frames(link, (("RENAME", key, key + suffix) for key in keys)), "no key was renamed")
+            require(link.ok("DBSIZE") == count, "keys were lost")
+            link.ok("DEBUG", "SLEEP", 0.2)
+            used = listed(link)["jobs"]["bytes"]
+            require(used <= mib_max * MIB, f"with values of {length} bytes, the share takes {used}")
+
+
+@check(timeout=60, **ONCE)
+def a_full_share_renames_a_value_that_exceeds_its_reserve(context):
+    with context.serve(max_memory="64MiB", shares="jobs PREFIX bull: MAX 8mb POLICY noeviction") as server, Connection(server.port) as link:
+        link.ok("SET", "bull:a", random.randbytes(3 * MIB))
+        frames(link, (("SET", f"bull:{number}", random.randbytes(2_000)) for number in range(3_000)))
+        send_all(link, [("RENAME", "bull:a", "bull:longer"), ("RENAME", "bull:longer", "bull:still:longer")])
+
+
+@check(timeout=60, **ONCE)
 def workers_go_on_in_a_share_far_above_its_maximum(context):
     with context.serve(**{**BOTH, "max_memory": "64MiB"}) as server, Connection(server.port) as link:
         send_all(link, (("RPUSH", "bull:wait", random.randbytes(40_000)) for _ in range(250)))

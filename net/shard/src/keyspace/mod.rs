@@ -15,6 +15,7 @@ mod steps;
 mod walk;
 
 pub use entry::{Entry, Value};
+use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_engine::{Attributes, Database, Expiry, Item, Key, ShareSet};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
@@ -343,15 +344,15 @@ impl<'s> Keyspace<'s> {
                     .budget()
                     .filter(|budget| left.is_some() && budget.needs_claims())
                     .cloned();
-                let _claim = budget.and_then(|budget| {
-                    budget.claim_in(ShareSet::EMPTY.with(share), writes, self.shards)
-                });
-                let exceeded = self
-                    .shards
-                    .locate(to)
-                    .0
-                    .cache
-                    .exceed_maximums(frees_as_much);
+                let shares = ShareSet::EMPTY.with(share);
+                // Longer names must not add up beyond the share's maximum either. A short value has only the share's reserve.
+                let exceeds = frees_as_much
+                    && budget.as_ref().filter(|_| may_grow).is_none_or(|budget| {
+                        value.len() >= PAGE_BYTES / 2
+                            && budget.admits(Writes::Storing(0), shares, self.shards)
+                    });
+                let _claim = budget.and_then(|budget| budget.claim_in(shares, writes, self.shards));
+                let exceeded = self.shards.locate(to).0.cache.exceed_maximums(exceeds);
                 let stored = self.entry_in(database, to).store_item(
                     Content::Bytes(&value),
                     (expiry, attributes),
