@@ -14,6 +14,7 @@ mod old_values;
 mod pieces;
 mod pins;
 mod recent_edits;
+mod replacement;
 mod store;
 mod unversioned;
 mod whole;
@@ -266,6 +267,7 @@ impl Shard {
         now: Now,
         act: impl FnOnce(&mut Replication, &mut ShardStore<'_>) -> R,
     ) -> Option<R> {
+        let index = self.index();
         let Self {
             cache,
             consumers,
@@ -286,6 +288,7 @@ impl Shard {
             ..
         } = replica.as_deref_mut()?;
         let mut store = ShardStore {
+            index,
             cache,
             consumers,
             stages,

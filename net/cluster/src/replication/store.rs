@@ -188,8 +188,9 @@ pub trait Store {
     /// Visits a pinned value, without its key; false if it has expired.
     fn read_pinned(&self, pinned: &Pinned, visit: &mut dyn FnMut(ItemView<'_>)) -> bool;
 
-    /// Stores a value. If it can't be stored, the key is deleted and the result is false: a copy may lack items, but
-    /// must not have outdated ones.
+    /// Stores a value. If it can't be stored, the result is false. The key is then deleted, since a copy may lack items but
+    /// must not have outdated ones. Only if the value may not be evicted, the old one may be left: the caller deletes that
+    /// unless the copy's position waits for the new one.
     fn set(
         &mut self,
         range: Range,

@@ -13,7 +13,7 @@ use fulmar_engine::{Cache, Collection, Direction};
 use crate::transfer::{Assembler, ValueCursor};
 use crate::{Account, Budget, Buffer};
 
-const LENGTH_BYTES: usize = 4;
+pub(super) const LENGTH_BYTES: usize = 4;
 /// A digest has the elements of a collection with at most this many, and so many bytes of each name and value.
 const SAMPLED_ELEMENTS_MAX: usize = 256;
 const SAMPLED_BYTES_MAX: usize = 256;

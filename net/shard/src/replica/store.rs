@@ -17,6 +17,7 @@ use super::names::{Labels, Names, WHOLE_DATABASES_COUNT};
 use super::old_values::OldValues;
 use super::pieces::{Arriving, Source};
 use super::pins::Pins;
+use super::replacement::NewValue;
 use super::set_stamp;
 use crate::change::effect::apply_effect;
 use crate::change::{Consumer, Consumers};
@@ -24,7 +25,7 @@ use crate::memory::HeldChanges;
 use crate::prefetch::{PREFETCH_KEYS_MAX, prefetch_range};
 use crate::transfer::attributes::Encoded;
 use crate::transfer::{Assembler, ItemRecord, ValueCursor};
-use crate::{Budget, Cause, Change, Effect};
+use crate::{Budget, Cause, Change, Effect, ShardIndex};
 
 /// A walk goes through a range's databases in the order of their labels. Its cursor has the label from this bit on.
 const LABEL_SHIFT: u32 = 56;
@@ -35,6 +36,7 @@ const ELEMENT_BYTES_MIN: usize = 8;
 
 /// A shard's items at one moment.
 pub struct ShardStore<'s> {
+    pub(super) index: ShardIndex,
     pub(super) cache: &'s mut Cache,
     pub(super) consumers: &'s mut Consumers,
     pub(super) stages: &'s mut Vec<Option<Arriving>>,
@@ -126,7 +128,7 @@ impl ShardStore<'_> {
 
     /// Stamps a key's new value, or deletes the key if that could not be stored.
     #[inline]
-    fn end_write(
+    pub(super) fn end_write(
         &mut self,
         key: &Key<'_>,
         is_stored: bool,
@@ -161,17 +163,28 @@ impl ShardStore<'_> {
         attributes: &[u8],
     ) -> bool {
         let key = self.key(range, key);
-        let is_stored = value.is_some_and(|mut value| match self.record(head.ttl_ms, attributes) {
+        let is_stored = value.is_some_and(|value| self.try_store(value, &key, head, attributes));
+        self.end_write(&key, is_stored, head.stamp, Effect::Whole);
+        is_stored
+    }
+
+    /// If this fails, the key keeps what it has.
+    fn try_store(
+        &mut self,
+        mut value: Arriving,
+        key: &Key<'_>,
+        head: ItemHead,
+        attributes: &[u8],
+    ) -> bool {
+        match self.record(head.ttl_ms, attributes) {
             Some(record) if value.is_whole(head.elements_count, self.cache) => {
-                record.store(&key, value.assembler, self.cache, self.time)
+                record.store(key, value.assembler, self.cache, self.time)
             }
             _ => {
                 value.assembler.free(self.cache);
                 false
             }
-        });
-        self.end_write(&key, is_stored, head.stamp, Effect::Whole);
-        is_stored
+        }
     }
 
     fn view(&self, name: &[u8], item: &Item<'_>, visit: &mut dyn FnMut(ItemView<'_>)) {
@@ -322,24 +335,44 @@ impl Store for ShardStore<'_> {
         attributes: &[u8],
     ) -> bool {
         let key = self.key(range, key);
-        let is_stored = self
-            .record(ttl_ms, attributes)
-            .is_some_and(|record| record.store_string(&key, value, self.cache, self.time));
-        if !is_stored && self.cache.may_lose(&key, ttl_ms.is_some()) {
+        let record = self.record(ttl_ms, attributes);
+        if (record.as_ref()).is_some_and(|one| one.store_string(&key, value, self.cache, self.time))
+        {
+            self.end_write(&key, true, stamp, Effect::Whole);
+            return true;
+        }
+        if self.cache.may_lose(&key, ttl_ms.is_some()) {
             probe::report_loss(key.bytes(), probe::Loss::Value);
         }
-        self.end_write(&key, is_stored, stamp, Effect::Whole);
-        is_stored
+        let new = NewValue {
+            bytes_count: value.iter().map(|part| part.len()).sum(),
+            has_deadline: ttl_ms.is_some(),
+            stamp,
+        };
+        self.replace_when_full(&key, new, &|store| {
+            (record.as_ref())
+                .is_some_and(|one| one.store_string(&key, value, store.cache, store.time))
+        })
     }
 
     fn set_collection(&mut self, range: Range, key: &[u8], piece: &[u8], head: ItemHead) -> bool {
-        let mut arriving = Arriving::new(
-            Assembler::new(false, &self.key(range, key), self.cache),
-            None,
-        );
-        // If this fails, elements are missing at the end.
-        arriving.push(self.cache, piece);
-        self.store(Some(arriving), range, key, head, &[])
+        let key = self.key(range, key);
+        let attempt = |store: &mut Self| {
+            let mut arriving = Arriving::new(Assembler::new(false, &key, store.cache), None);
+            // If this fails, elements are missing at the end.
+            arriving.push(store.cache, piece);
+            store.try_store(arriving, &key, head, &[])
+        };
+        if attempt(self) {
+            self.end_write(&key, true, head.stamp, Effect::Whole);
+            return true;
+        }
+        let new = NewValue {
+            bytes_count: piece.len(),
+            has_deadline: head.ttl_ms.is_some(),
+            stamp: head.stamp,
+        };
+        self.replace_when_full(&key, new, &attempt)
     }
 
     fn cursor_after(&self, changes: &[u8], cursor: u64) -> u64 {

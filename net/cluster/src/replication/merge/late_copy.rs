@@ -219,6 +219,9 @@ impl Replication {
                 self.prepare_to_replace(accepted, &name, store);
                 let is_lost = !store.set(range, &name, value, ttl_ms, stamp, attributes)
                     && !store.may_evict(range, &name, ttl_ms);
+                if is_lost {
+                    store.delete(range, &name);
+                }
                 (name, is_lost)
             }
             EntryKind::ValueBegin { key, head, .. } => {

@@ -290,6 +290,13 @@ impl Source {
         is_lost: bool,
         context: &mut ApplyContext<'_>,
     ) {
+        // An old value that the store has left is right only for a position that stays before this write.
+        let has_position = |copy: &RangeCopy| copy.is_following() && !copy.is_filling();
+        if is_lost
+            && !(context.may_ask && context.copies.get(entry.range).is_some_and(has_position))
+        {
+            context.store.delete(entry.range, key);
+        }
         if is_lost && context.may_ask {
             self.missing
                 .note_lost(entry.range, entry.term, key, context.now);

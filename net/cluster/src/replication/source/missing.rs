@@ -7,7 +7,7 @@
 //! A value on flash only lacks its stamp. The follower keeps it, and asks for it however many others it is waiting for.
 //!
 //! A value that had no room and may not be evicted is missing too, whatever its size. The position waits until it is
-//! stored, however long that takes.
+//! stored, however long that takes. Meanwhile the key may have its old value.
 
 use std::collections::{BTreeMap, BTreeSet};
 

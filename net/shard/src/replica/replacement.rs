@@ -1,0 +1,73 @@
+//! What becomes of a protected key's old value when its new one, which has come in one piece, finds no room.
+//!
+//! The old value stays if it is no larger, so that a failover finds the key. The copy then takes no more memory than it will
+//! when it has caught up, so this keeps no copy from catching up that has room for its primary's keys.
+
+use fulmar_cluster::replication::Stamp;
+use fulmar_engine::{Cache, Key};
+
+use super::ShardStore;
+use super::pieces::LENGTH_BYTES;
+use crate::transfer::ValueCursor;
+use crate::{Effect, Held, Writes};
+
+/// About what a deadline adds to an item.
+const DEADLINE_BYTES: usize = 16;
+
+#[derive(Clone, Copy)]
+pub(super) struct NewValue {
+    /// The length of the string, or of the collection's piece.
+    pub(super) bytes_count: usize,
+    pub(super) has_deadline: bool,
+    pub(super) stamp: Option<Stamp>,
+}
+
+impl ShardStore<'_> {
+    /// Ends a write whose first `attempt` has failed. True if the value is stored after all.
+    #[cold]
+    pub(super) fn replace_when_full(
+        &mut self,
+        key: &Key<'_>,
+        new: NewValue,
+        attempt: &dyn Fn(&mut Self) -> bool,
+    ) -> bool {
+        let size = new.bytes_count + DEADLINE_BYTES * usize::from(new.has_deadline);
+        let mut is_stored = false;
+        if !self.cache.may_lose(key, new.has_deadline)
+            && let Some((old_size, is_plain)) = self.size_of(key)
+        {
+            if is_plain && size <= old_size {
+                let budget = self.budget;
+                let _claim = budget.and_then(|budget| budget.claim(Writes::Freeing(0), self));
+                is_stored = attempt(self);
+            }
+            if !is_stored && size >= old_size {
+                return false;
+            }
+        }
+        self.end_write(key, is_stored, new.stamp, Effect::Whole);
+        is_stored
+    }
+
+    /// The size of a string or a packed collection as it would arrive, and whether it takes that much memory.
+    fn size_of(&self, key: &Key<'_>) -> Option<(usize, bool)> {
+        let item = self.cache.peek_any(key, self.time)?;
+        let deadline_bytes = DEADLINE_BYTES * usize::from(item.deadline().is_some());
+        let Some(collection) = item.collection() else {
+            let value = item.value();
+            let is_plain = value.saved_bytes() == 0 && !value.is_on_flash();
+            return Some((value.len() + deadline_bytes, is_plain));
+        };
+        collection.is_packed().then(|| {
+            let mut piece = vec![0; LENGTH_BYTES];
+            ValueCursor::at(0).append_elements(&collection, usize::MAX, &mut piece);
+            (piece.len() + deadline_bytes, true)
+        })
+    }
+}
+
+impl Held for ShardStore<'_> {
+    fn engine(&mut self, place: usize) -> Option<&mut Cache> {
+        (place == self.index.index()).then_some(self.cache)
+    }
+}
