@@ -277,6 +277,14 @@ impl<'s> Keyspace<'s> {
         (left, came): (Option<KeyEvent>, KeyEvent),
     ) -> Result<Option<bool>, CommandError> {
         let (shard, key) = self.shards.locate(from);
+        let begins_move = left.is_some() && !shard.consumers.copy_sources.contains(&key);
+        let may_grow = to.len() > from.len() || database != key.database();
+        // A move may exceed the limit until its source is freed. What it takes beyond that must not add up.
+        // Asking may evict, so it comes before the source is looked up.
+        let lacks_room = begins_move
+            && may_grow
+            && (self.shards.budget().cloned()).is_some_and(|one| one.is_exceeded(self.shards));
+        let (shard, key) = self.shards.locate(from);
         let item = match shard.consumers.copy_sources.contains(&key) {
             true => shard.cache.peek(&key, self.now.time),
             false => shard.cache.get(&key, self.now.time),
@@ -293,20 +301,13 @@ impl<'s> Keyspace<'s> {
         let share = shard.cache.shares().of_key(database, to);
         let stays_in_share = left.is_some() && shard.cache.share_of(&key) == share;
         let is_leased = shard.cache.is_leased(&key);
-        let begins_move = left.is_some() && !shard.consumers.copy_sources.contains(&key);
-        let may_grow = to.len() > from.len() || database != key.database();
         let entering_bytes = (begins_move && !stays_in_share)
             .then(|| shard.cache.footprint(&key, self.now.time))
             .flatten();
         if !replaces && self.entry_in(database, to).exists() {
             return Ok(Some(false));
         }
-        // A move may exceed the limit until its source is freed. What it takes beyond that must not add up.
-        if begins_move
-            && may_grow
-            && let Some(budget) = self.shards.budget().cloned()
-            && budget.is_exceeded(self.shards)
-        {
+        if lacks_room {
             return Err(CommandError::OutOfMemory);
         }
         // The rest of that share's reserve is for those who drain it.
