@@ -1,4 +1,4 @@
-"""A failover among equal nodes that are full and may evict nothing loses no key that WAIT has confirmed."""
+"""A failover among equal nodes that are full and may evict nothing loses no key for its new TTL."""
 
 import random
 import sys
@@ -9,7 +9,7 @@ from cluster_data import by_owner, is_error, pipeline
 from harness import require, wait_until
 
 ONCE = {"timeout": 120, "shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
-FULL = {"max_memory": "24MiB", "eviction": "noeviction"}
+FULL = {"max_memory": "32MiB", "eviction": "noeviction"}
 BATCH = 500
 
 
@@ -32,9 +32,9 @@ def string(key):
     return "SET", key, random.randbytes(236)
 
 
-def require_keys_after(context, layout, write, change, names=lambda key: [key], **flags):
-    """Fills a primary, changes all its keys, and kills it. Each key must then have one of its `names`."""
-    with Cluster(context, 3, layout=layout, **FULL | flags) as cluster:
+def require_keys_after(context, layout, write, change):
+    """Fills a primary, changes all its keys, and kills it. Each key must then still exist."""
+    with Cluster(context, 3, layout=layout, **FULL) as cluster:
         # One hash tag, so that one replica has all keys.
         keys = [f"k{{a}}{number:06}" if layout == "spread" else f"k{number:06}" for number in range(150_000)]
         (primary,) = by_owner(cluster, [keys[0].encode()])
@@ -47,21 +47,20 @@ def require_keys_after(context, layout, write, change, names=lambda key: [key], 
         primary.kill()
         with cluster.live()[0].connect(30) as link:
             wait_until(lambda: not is_error(link.call("DEL", keys[0] + "-")), 30, "the failover")
-            lost = sum(count not in (1, 2) for some in batches(keys)
-                       for count in pipeline(link, [("EXISTS", *names(key)) for key in some]))
+            lost = len(keys) - sum(link.ok("EXISTS", *some) for some in batches(keys))
         require(lost == 0, f"{lost} of {len(keys)} keys are lost")
 
 
 @check(**ONCE)
 def keys_that_get_a_ttl_survive(context):
     for layout in ("spread", "whole"):
-        require_keys_after(context, layout, string, lambda key: ("EXPIRE", key, 900), max_memory="32MiB")
+        require_keys_after(context, layout, string, lambda key: ("EXPIRE", key, 900))
 
 
 @check(**ONCE)
 def small_collections_that_get_a_ttl_survive(context):
     require_keys_after(context, "spread", lambda key: ("RPUSH", key, *(random.randbytes(56) for _ in range(4))),
-                       lambda key: ("EXPIRE", key, 900), max_memory="32MiB")
+                       lambda key: ("EXPIRE", key, 900))
 
 
 if __name__ == "__main__":
