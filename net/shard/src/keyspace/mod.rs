@@ -328,7 +328,8 @@ impl<'s> Keyspace<'s> {
             None => {
                 let mut source = self.entry(from);
                 let _charge = source.reserve_copies(1)?;
-                let value = source.peek_string()?.expect("the key is live");
+                // The room for that copy may have cost the key itself.
+                let value = source.peek_string()?.ok_or(CommandError::OutOfMemory)?;
                 // A compressed value frees less than it takes again, and a leased one nothing.
                 let frees_as_much = stays_in_share
                     && !is_leased
