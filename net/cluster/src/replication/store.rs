@@ -217,7 +217,7 @@ pub trait Store {
     }
 
     /// Applies an effect's changes to a long value or a collection, and gives it a new stamp. If they change its deadline, it
-    /// has `ttl_ms` left. If that fails, the key is deleted and the result is false.
+    /// has `ttl_ms` left. If that fails, the result is false, and the key is deleted or left as by [`set`](Self::set).
     fn edit(
         &mut self,
         range: Range,

@@ -175,6 +175,10 @@ pub(crate) fn changes_deadline(mut changes: &[u8]) -> bool {
     std::iter::from_fn(|| decode(&mut changes)).any(|change| change == ValueChange::Deadline)
 }
 
+pub(crate) fn changes_only_deadline(changes: &[u8]) -> bool {
+    changes == [DEADLINE]
+}
+
 /// Passes each change of a string to `apply`. False if that fails, or the bytes are not such changes.
 fn apply_all(mut changes: &[u8], mut apply: impl FnMut(ValueChange<'_>) -> bool) -> bool {
     while !changes.is_empty() {

@@ -19,7 +19,7 @@ use super::pieces::{Arriving, Source};
 use super::pins::Pins;
 use super::replacement::NewValue;
 use super::set_stamp;
-use crate::change::effect::apply_effect;
+use crate::change::effect::{apply_effect, changes_only_deadline};
 use crate::change::{Consumer, Consumers};
 use crate::memory::HeldChanges;
 use crate::prefetch::{PREFETCH_KEYS_MAX, prefetch_range};
@@ -396,6 +396,13 @@ impl Store for ShardStore<'_> {
         let (key, now) = (self.key(range, key), self.time);
         let expiry = self.deadline(ttl_ms).map_or(Expiry::Never, Expiry::At);
         let is_stored = apply_effect(self.cache, &key, (changes, expiry), now);
+        if !is_stored
+            && changes_only_deadline(changes)
+            && !self.cache.may_lose(&key, ttl_ms.is_some())
+        {
+            // The value is as it was, which a failover should find.
+            return false;
+        }
         self.end_write(&key, is_stored, Some(stamp), Effect::Edited(None, changes));
         is_stored
     }
