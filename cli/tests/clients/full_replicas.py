@@ -1,5 +1,6 @@
-"""A failover among equal nodes that are full and may evict nothing loses no key for its new TTL."""
+"""A replica that is full and may evict nothing keeps what it has confirmed, and catches up when there is room."""
 
+import contextlib
 import random
 import sys
 
@@ -11,6 +12,7 @@ from harness import require, wait_until
 ONCE = {"timeout": 120, "shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
 FULL = {"max_memory": "32MiB", "eviction": "noeviction"}
 BATCH = 500
+JOBS = 100
 
 
 def batches(keys):
@@ -61,6 +63,71 @@ def keys_that_get_a_ttl_survive(context):
 def small_collections_that_get_a_ttl_survive(context):
     require_keys_after(context, "spread", lambda key: ("RPUSH", key, *(random.randbytes(56) for _ in range(4))),
                        lambda key: ("EXPIRE", key, 900))
+
+
+@contextlib.contextmanager
+def overfull_queue(context, push, other_bytes=0):
+    """Pushes jobs until the smaller replica confirms no more, and then some. Yields how many it has confirmed, too."""
+    with Cluster(context, 3, start=False, layout="spread", **FULL) as cluster:
+        primary = cluster.nodes[0]
+        primary.flags["max_memory"] = "64MiB"
+        cluster.start()
+        key = f"{{{cluster.key_of(primary)}}}jobs"
+        with primary.connect(30) as link:
+            link.ok("SET", key + "-other", random.randbytes(other_bytes))
+            for confirmed in range(0, 100_000, JOBS):
+                pipeline(link, push(key, range(confirmed, confirmed + JOBS)))
+                if link.call("WAIT", 1, 3000) != 1:
+                    break
+            require(confirmed > 10 * JOBS and link.ok("EXISTS", key), f"only {confirmed} jobs are confirmed")
+            pipeline(link, push(key, range(confirmed + JOBS, confirmed + 2 * JOBS)))
+            # Meanwhile the replica asks for the whole queue.
+            require(link.call("WAIT", 1, 3000) == 0, "the replica is not full")
+            yield cluster, link, key, confirmed
+
+
+def job():
+    return random.randbytes(1000)
+
+
+def push_list(key, numbers):
+    return [("RPUSH", key, *(job() for _ in numbers))]
+
+
+def push_hash(key, numbers):
+    return [("HSET", key, *(part for number in numbers for part in (number, job())))]
+
+
+def push_stream(key, numbers):
+    return [("XADD", key, "*", "job", job()) for _ in numbers]
+
+
+def count_after_failover(cluster, command, key):
+    cluster.nodes[0].kill()
+    with cluster.live()[0].connect(30) as link:
+        wait_until(lambda: not is_error(link.call("DEL", key + "-")), 30, "the failover")
+        return link.ok(command, key)
+
+
+@check(**ONCE)
+def confirmed_jobs_survive(context):
+    for push, command, step in ((push_list, "LLEN", JOBS), (push_hash, "HLEN", JOBS), (push_stream, "XLEN", 1)):
+        with overfull_queue(context, push) as (cluster, _, key, confirmed):
+            count = count_after_failover(cluster, command, key)
+            require(count >= confirmed, f"{command} is {count}, but {confirmed} jobs were confirmed")
+            require(count % step == 0, f"{command} is {count}: a part of a command was applied")
+
+
+@check(**ONCE)
+def a_replica_catches_up_when_the_queue_fits_again(context):
+    """The queue never fits beside its old value."""
+    for make_room in (lambda key: ("LTRIM", key, 4_000, -1), lambda key: ("DEL", key + "-other")):
+        with overfull_queue(context, push_list, other_bytes=4 << 20) as (cluster, link, key, _):
+            link.ok(*make_room(key))
+            wait_until(lambda: link.call("WAIT", 1, 1000) == 1, 40, "the replica catches up")
+            wanted = link.ok("LLEN", key)
+            count = count_after_failover(cluster, "LLEN", key)
+            require(count == wanted, f"{count} of {wanted} jobs are left")
 
 
 if __name__ == "__main__":

@@ -15,6 +15,7 @@ mod pieces;
 mod pins;
 mod recent_edits;
 mod replacement;
+mod rollback;
 mod store;
 mod unversioned;
 mod whole;

@@ -42,6 +42,10 @@ pub trait Elements {
     /// The elements from a cursor on, about `bytes_max` of them; `None` if there are no more. The first cursor is 0.
     fn piece(&self, cursor: u64, bytes_max: usize) -> Option<Piece>;
 
+    /// The length of a piece from a cursor on, without making it: at least `bytes_min` unless the elements end. Advances
+    /// the cursor, to `None` at the end.
+    fn skip(&self, cursor: &mut Option<u64>, bytes_min: usize) -> usize;
+
     /// Visits some records that are the same in all copies, although their order is not.
     fn sample(&self, visit: &mut dyn FnMut(&[u8]));
 }

@@ -68,6 +68,15 @@ impl<'a> ElementChange<Text<'a>> {
     }
 }
 
+/// The length of [`ElementChange::adding`] when it is encoded.
+pub(crate) fn adding_bytes(element: Element<'_>) -> usize {
+    element.bytes_count()
+        + match element.deadline.is_set() {
+            true => ELEMENT_HEADER_BYTES,
+            false => WRITE_HEADER_BYTES,
+        }
+}
+
 /// Appends changes to a buffer.
 pub(crate) struct ChangesEncoder<'a>(pub(crate) &'a mut Vec<u8>);
 
@@ -175,8 +184,9 @@ pub(crate) fn changes_deadline(mut changes: &[u8]) -> bool {
     std::iter::from_fn(|| decode(&mut changes)).any(|change| change == ValueChange::Deadline)
 }
 
-pub(crate) fn changes_only_deadline(changes: &[u8]) -> bool {
-    changes == [DEADLINE]
+/// Such an effect changes nothing if it fails. A collection's new deadline is one, too.
+pub(crate) fn is_single_string_change(mut changes: &[u8]) -> bool {
+    decode(&mut changes).is_some() && changes.is_empty()
 }
 
 /// Passes each change of a string to `apply`. False if that fails, or the bytes are not such changes.
@@ -234,7 +244,7 @@ impl<'a> ElementChanges<'a> {
     }
 
     /// Each of them; `None` for one that can't be read.
-    fn iter(self) -> impl Iterator<Item = Option<ElementChange<&'a [u8]>>> {
+    pub(crate) fn iter(self) -> impl Iterator<Item = Option<ElementChange<&'a [u8]>>> {
         let decode = |kind, input: &mut &'a [u8]| match kind {
             PUT => Some(ElementChange::Put(
                 text(input)?,
@@ -295,7 +305,7 @@ impl ElementChange<&[u8]> {
     }
 
     /// It comes from another node, so nothing about it is taken for granted.
-    fn apply(self, editor: &mut Editor<'_>) -> bool {
+    pub(crate) fn apply(self, editor: &mut Editor<'_>) -> bool {
         let (kind, len) = (editor.view().kind(), editor.view().len());
         let (is_list, is_hash) = (kind.is_list(), kind == CollectionType::Hash);
         match self {

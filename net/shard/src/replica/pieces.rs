@@ -10,10 +10,13 @@ use fulmar_cluster::replication::limits::EFFECT_BYTES_MAX;
 use fulmar_cluster::replication::{Elements, Piece};
 use fulmar_engine::{Cache, Collection, Direction};
 
+use crate::change::effect::adding_bytes;
 use crate::transfer::{Assembler, ValueCursor};
 use crate::{Account, Budget, Buffer};
 
 pub(super) const LENGTH_BYTES: usize = 4;
+/// The length, and the change that tells the type.
+const HEADER_BYTES: usize = LENGTH_BYTES + 2;
 /// A digest has the elements of a collection with at most this many, and so many bytes of each name and value.
 const SAMPLED_ELEMENTS_MAX: usize = 256;
 const SAMPLED_BYTES_MAX: usize = 256;
@@ -43,6 +46,17 @@ impl Elements for Source<'_> {
             elements_count,
             next: cursor.position,
         })
+    }
+
+    fn skip(&self, cursor: &mut Option<u64>, bytes_min: usize) -> usize {
+        let mut bytes_count = HEADER_BYTES;
+        if let Some(position) = cursor.filter(|_| bytes_count < bytes_min) {
+            *cursor = self.collection.scan(position, &mut |element| {
+                bytes_count += adding_bytes(element);
+                bytes_count < bytes_min
+            });
+        }
+        bytes_count
     }
 
     fn sample(&self, visit: &mut dyn FnMut(&[u8])) {

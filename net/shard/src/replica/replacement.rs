@@ -4,6 +4,7 @@
 //! when it has caught up, so this keeps no copy from catching up that has room for its primary's keys.
 
 use fulmar_cluster::replication::Stamp;
+use fulmar_cluster::replication::limits::{ELEMENT_COST_BYTES, SET_BYTES_MAX};
 use fulmar_engine::{Cache, Key};
 
 use super::ShardStore;
@@ -49,7 +50,7 @@ impl ShardStore<'_> {
         is_stored
     }
 
-    /// The size of a string or a packed collection as it would arrive, and whether it takes that much memory.
+    /// The size of a string or a collection as it would arrive in one piece, and whether it takes that much memory.
     fn size_of(&self, key: &Key<'_>) -> Option<(usize, bool)> {
         let item = self.cache.peek_any(key, self.time)?;
         let deadline_bytes = DEADLINE_BYTES * usize::from(item.deadline().is_some());
@@ -58,7 +59,8 @@ impl ShardStore<'_> {
             let is_plain = value.saved_bytes() == 0 && !value.is_on_flash();
             return Some((value.len() + deadline_bytes, is_plain));
         };
-        collection.is_packed().then(|| {
+        let len = collection.len();
+        (collection.bytes_of(0..len) + len * ELEMENT_COST_BYTES <= SET_BYTES_MAX).then(|| {
             let mut piece = vec![0; LENGTH_BYTES];
             ValueCursor::at(0).append_elements(&collection, usize::MAX, &mut piece);
             (piece.len() + deadline_bytes, true)

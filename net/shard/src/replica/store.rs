@@ -18,8 +18,8 @@ use super::old_values::OldValues;
 use super::pieces::{Arriving, Source};
 use super::pins::Pins;
 use super::replacement::NewValue;
+use super::rollback::Edited;
 use super::set_stamp;
-use crate::change::effect::{apply_effect, changes_only_deadline};
 use crate::change::{Consumer, Consumers};
 use crate::memory::HeldChanges;
 use crate::prefetch::{PREFETCH_KEYS_MAX, prefetch_range};
@@ -393,16 +393,13 @@ impl Store for ShardStore<'_> {
         ttl_ms: Option<u64>,
         stamp: Stamp,
     ) -> bool {
-        let (key, now) = (self.key(range, key), self.time);
+        let key = self.key(range, key);
         let expiry = self.deadline(ttl_ms).map_or(Expiry::Never, Expiry::At);
-        let is_stored = apply_effect(self.cache, &key, (changes, expiry), now);
-        if !is_stored
-            && changes_only_deadline(changes)
-            && !self.cache.may_lose(&key, ttl_ms.is_some())
-        {
-            // The value is as it was, which a failover should find.
-            return false;
-        }
+        let is_stored = match self.try_edit(&key, changes, expiry) {
+            Edited::Wholly => true,
+            Edited::NotAtAll => return false,
+            Edited::Spoiled => false,
+        };
         self.end_write(&key, is_stored, Some(stamp), Effect::Edited(None, changes));
         is_stored
     }

@@ -219,9 +219,6 @@ impl Replication {
                 self.prepare_to_replace(accepted, &name, store);
                 let is_lost = !store.set(range, &name, value, ttl_ms, stamp, attributes)
                     && !store.may_evict(range, &name, ttl_ms);
-                if is_lost {
-                    store.delete(range, &name);
-                }
                 (name, is_lost)
             }
             EntryKind::ValueBegin { key, head, .. } => {
@@ -252,10 +249,11 @@ impl Replication {
                     store,
                 );
                 let head = Some(ItemHead { stamp, ..head });
-                accepted
+                let ended = accepted
                     .stages
                     .end(LANE, range, (head, attributes), store, now)
-                    .or(Err(Refusal::Outdated))?
+                    .or(Err(Refusal::Outdated))?;
+                (ended.key, ended.is_lost)
             }
             EntryKind::Recency(next) => {
                 accepted.recency = Some(next);
@@ -263,6 +261,9 @@ impl Replication {
             }
             _ => return Ok(()),
         };
+        if is_lost {
+            store.delete(range, &name);
+        }
         if let Some(recency) = recency {
             store.backdate_own(range, &name, recency);
         }

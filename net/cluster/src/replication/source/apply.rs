@@ -270,11 +270,14 @@ impl Source {
                 head,
                 attributes,
             } => {
-                let (key, is_lost) =
-                    self.stages
-                        .end(lane, range, (head, attributes), context.store, now)?;
-                backdate(&key, context.store);
-                self.note_replaced(entry, &key, is_lost, context);
+                let ended = self
+                    .stages
+                    .end(lane, range, (head, attributes), context.store, now)?;
+                backdate(&ended.key, context.store);
+                self.note_replaced(entry, &ended.key, ended.is_lost, context);
+                if ended.has_made_room {
+                    self.missing.hurry(&ended.key);
+                }
             }
             _ => {}
         }

@@ -129,6 +129,13 @@ impl MissingKeys {
         }
     }
 
+    /// Asks for such a value at once, since room was made for it.
+    pub(super) fn hurry(&mut self, key: &[u8]) {
+        if let Some(missing) = self.awaited.get_mut(key) {
+            missing.is_wanted = true;
+        }
+    }
+
     /// Whether some values are missing for that reason.
     pub(super) fn lacks_room(&self) -> bool {
         !self.overflowed.is_empty() || self.awaited.values().any(|missing| missing.is_lost)

@@ -1,4 +1,7 @@
 //! Long values that are arriving in parts, out of sight until they are complete.
+//!
+//! If a protected key's new value has no room beside its old one, the old one is dropped only if that makes enough room.
+//! Otherwise it is smaller than the new one, and stays for a failover.
 
 use crate::replication::{ItemHead, Lane, StageId, Store};
 use crate::{Range, Time};
@@ -16,6 +19,24 @@ pub(super) struct Staged {
     pub(super) pushed_bytes: usize,
     /// `None` if there was no room for the value.
     place: Option<StageId>,
+    shortfall: Shortfall,
+}
+
+/// Compares the parts that had no room with the key's old value. That is measured as they come, so no step takes long.
+struct Shortfall {
+    lacking_bytes: usize,
+    /// What the old value would take as parts. Of a collection: up to the cursor.
+    old_bytes: usize,
+    old_cursor: Option<u64>,
+}
+
+/// What has become of a long value.
+pub(in crate::replication) struct Ended {
+    pub(in crate::replication) key: Box<[u8]>,
+    /// It is not stored, although it may not be evicted. The key may have its old value, as after [`Store::set`].
+    pub(in crate::replication) is_lost: bool,
+    /// It is lost, and the old value was dropped for another attempt.
+    pub(super) has_made_room: bool,
 }
 
 /// An entry continues a value that has not begun, so something was lost.
@@ -39,6 +60,11 @@ impl Stages {
             begun: now,
             pushed_bytes: 0,
             place: Some(store.stage_begin(range, key, head)),
+            shortfall: Shortfall {
+                lacking_bytes: 0,
+                old_bytes: 0,
+                old_cursor: Some(0),
+            },
         });
     }
 
@@ -71,6 +97,9 @@ impl Stages {
         {
             store.stage_abort(place);
         }
+        if staged.place.is_none() {
+            staged.note_lacking(bytes.len(), store);
+        }
         Ok(())
     }
 
@@ -90,8 +119,7 @@ impl Stages {
         Ok(())
     }
 
-    /// Stores a lane's value, or deletes its key if that is not possible. Returns the key, and whether it is lost
-    /// although it may not be evicted.
+    /// Stores a lane's value. Fails like [`Store::set`].
     pub(in crate::replication) fn end(
         &mut self,
         lane: Lane,
@@ -99,7 +127,7 @@ impl Stages {
         (head, attributes): (Option<ItemHead>, &[u8]),
         store: &mut dyn Store,
         now: Time,
-    ) -> Result<(Box<[u8]>, bool), NotBegun> {
+    ) -> Result<Ended, NotBegun> {
         let staged = self.0[lane.index()].take_if(|staged| staged.range == range);
         let staged = staged.ok_or(NotBegun)?;
         let passed_ms = now.ms_since(staged.begun);
@@ -110,19 +138,26 @@ impl Stages {
         let is_expired = head.ttl_ms == Some(0);
         // The store counts a collection's elements.
         let is_whole = head.elements_count > 0 || staged.pushed_bytes == head.value_bytes;
+        let is_protected = !is_expired && !store.may_evict(range, &staged.key, head.ttl_ms);
+        let had_value = is_protected && store.head(range, &staged.key).is_some();
+        let keeps_value = had_value && staged.shortfall.lacking_bytes > staged.shortfall.old_bytes;
         let is_stored = match staged.place {
             Some(place) if is_whole && !is_expired => {
                 store.stage_end(place, range, &staged.key, head, attributes)
             }
             place => {
                 place.into_iter().for_each(|place| store.stage_abort(place));
-                store.delete(range, &staged.key);
+                if !keeps_value {
+                    store.delete(range, &staged.key);
+                }
                 false
             }
         };
-        let is_lost =
-            !is_stored && !is_expired && !store.may_evict(range, &staged.key, head.ttl_ms);
-        Ok((staged.key, is_lost))
+        Ok(Ended {
+            key: staged.key,
+            is_lost: is_protected && !is_stored,
+            has_made_room: had_value && !keeps_value && !is_stored,
+        })
     }
 
     pub(in crate::replication) fn abort(&mut self, lane: Lane, store: &mut dyn Store) {
@@ -146,6 +181,28 @@ impl Stages {
 }
 
 impl Staged {
+    /// A part of this length has found no room.
+    #[cold]
+    fn note_lacking(&mut self, bytes: usize, store: &dyn Store) {
+        if store.may_evict(self.range, &self.key, self.head.ttl_ms) {
+            return;
+        }
+        let (shortfall, is_string) = (&mut self.shortfall, self.head.elements_count == 0);
+        shortfall.lacking_bytes += bytes;
+        store.read(self.range, &self.key, &mut |old| {
+            shortfall.old_bytes = match old.elements {
+                None if is_string => old.head.value_bytes,
+                Some(elements) if !is_string => {
+                    let bytes_min = shortfall.lacking_bytes.saturating_sub(shortfall.old_bytes);
+                    (shortfall.old_bytes)
+                        .saturating_add(elements.skip(&mut shortfall.old_cursor, bytes_min))
+                }
+                // Their lengths don't tell which takes more memory.
+                _ => usize::MAX,
+            };
+        });
+    }
+
     pub(super) fn free(self, store: &mut dyn Store) {
         if let Some(place) = self.place {
             store.stage_abort(place);
