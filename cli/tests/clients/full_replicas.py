@@ -42,7 +42,8 @@ def require_keys_after(context, layout, write, change):
         (primary,) = by_owner(cluster, [keys[0].encode()])
         with primary.connect(30) as link:
             keys = fill(link, write, keys)
-            for some in batches(keys):
+            # The second change meets an old value that the replica has kept.
+            for some in batches(2 * keys):
                 pipeline(link, [change(key) for key in some])
                 link.call("WAIT", 1, 10)
             link.call("WAIT", 1, 1000)
