@@ -203,7 +203,14 @@ pub(super) fn adopt(mut node: Node) -> Result<Ending, NodeError> {
         );
         return Ok(Ending::Unwell);
     }
-    node.ask::<()>(&["ADOPT"])?;
+    let has_quorum = founder.is_none() && 2 * heard_count > status.members.len();
+    node.ask::<()>(&["ADOPT"]).map_err(|error| match error {
+        NodeError::Refused { address, text } if has_quorum => NodeError::Refused {
+            address,
+            text: format!("{text} (the cluster still has a quorum)"),
+        },
+        other => other,
+    })?;
     outln!("adopted: this side of the partition is now a separate cluster with a new ID");
     Ok(Ending::Well)
 }

@@ -145,7 +145,7 @@ fn errors_of_execution_have_redis_text() {
         (CommandError::InvalidRange, "ERR Invalid range"),
         (
             CommandError::NoBranch,
-            "ERR this node does not lead a minority side of a partition, so it has nothing to adopt",
+            "ERR no branch was founded here, so there is none to adopt",
         ),
         (CommandError::unknown_node(b"a\nb"), "ERR Unknown node a b"),
         (

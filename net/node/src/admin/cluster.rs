@@ -155,14 +155,7 @@ pub(super) fn answer(
         }
         ClusterCommand::Freeze => reply.integer(node.freeze()?.cast_signed()),
         ClusterCommand::Adopt if !view.is_founder_of_branch() => {
-            return Err(
-                match view.status().is_serving && !view.status().is_provisional {
-                    true => CommandError::Other(
-                        "the cluster still has a quorum, so there is nothing to adopt",
-                    ),
-                    false => CommandError::NoBranch,
-                },
-            );
+            return Err(CommandError::NoBranch);
         }
         ClusterCommand::Adopt => {
             node.submit(AdminRequest::Adopt)?;

@@ -314,9 +314,7 @@ pub enum CommandError {
     #[error("ERR Invalid range")]
     InvalidRange,
     /// CLUSTER ADOPT.
-    #[error(
-        "ERR this node does not lead a minority side of a partition, so it has nothing to adopt"
-    )]
+    #[error("ERR no branch was founded here, so there is none to adopt")]
     NoBranch,
     #[error("ERR The specified node is not a master")]
     NotAMaster,

@@ -63,7 +63,7 @@ fn operators_ask_for_what_is_begun_elsewhere() {
     let adopt = asked("CLUSTER ADOPT");
     assert_eq!(
         adopt,
-        "-ERR the cluster still has a quorum, so there is nothing to adopt\r\n"
+        "-ERR no branch was founded here, so there is none to adopt\r\n"
     );
     assert_eq!(asked("CLUSTER DIGEST 2048"), "-ERR Invalid range\r\n");
     let steer = |is_paused, count| {
