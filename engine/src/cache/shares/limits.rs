@@ -174,9 +174,10 @@ impl Cache {
             }
             if !self.evict_stub_of(share) {
                 if self.exceeds_maximums {
-                    self.shares
-                        .usage()
-                        .move_reserve(share, |start| start.saturating_add(PAGE_BYTES));
+                    // Not for pages that moves have freed again.
+                    let used = self.used_bytes(share);
+                    (self.shares.usage())
+                        .move_reserve(share, |start| start.max(start.min(used) + PAGE_BYTES));
                     break;
                 }
                 return self
