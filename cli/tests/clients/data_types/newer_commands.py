@@ -1,6 +1,7 @@
 """What has changed or been added since Redis 7.0, beside redis-server 8."""
 
 import contextlib
+import itertools
 import tempfile
 import time
 
@@ -57,6 +58,22 @@ def same_as_redis(context):
         for command in ("INCREX {x} BYFLOAT 1 LBOUND inf SATURATE", "INCREX {x} BYFLOAT 1 UBOUND -inf", "SET {x} inf", "INCREX {x} BYFLOAT 1"):
             equal(links[0].call(*command.split()), referee.call(*command.split()), command)
         cluster.verify()
+
+
+def require_same(context, beginnings, commands):
+    """Each command on the key `k`, after each of the beginnings."""
+    with (context.serve_newer_referee() as redis, Connection(redis.port) as referee,
+          context.serve() as server, Connection(server.port) as link):
+        for first, command in itertools.product(beginnings, commands):
+            steps = ("DEL k", first, command, "GET k", "PERSIST k")
+            equal(*([one.call(*step.split()) for step in steps] for one in (link, referee)), f"{first}; {command}")
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def set_with_two_conditions(context):
+    conditions = ("NX", "XX", "IFEQ a", "IFEQ b", "IFNE a", "IFNE b", f"IFDEQ {0:016}", f"IFDNE {0:016}")
+    commands = [f"SET k v {one} {two} {get}" for one, two, get in itertools.product(conditions, conditions, ("", "GET"))]
+    require_same(context, ("DEL k", "SET k a", "RPUSH k a"), commands)
 
 
 @check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")

@@ -77,8 +77,6 @@ enum Condition {
     Always,
     IfAbsent,
     IfPresent,
-    /// If the key's value compares so with the argument at this position.
-    If(Comparison, usize),
 }
 
 fn set_access(args: &[&[u8]]) -> &'static [&'static str] {
@@ -110,11 +108,14 @@ fn set(call: &mut Call<'_>) -> Replied {
     call.reply_ok()
 }
 
-/// Each option may be repeated, but options of the same kind exclude each other.
+/// Each option may be repeated, but options of the same kind exclude each other. As in Redis, NX or XX may follow a
+/// comparison, but not precede it.
 #[inline(never)]
 fn set_with_options(call: &mut Call<'_>) -> Replied {
     let (mut condition, mut wants_old, mut keeps, mut time) =
         (Condition::Always, false, false, None);
+    // With the position of the argument that it compares with.
+    let mut compared: Option<(Comparison, usize)> = None;
     let mut options = call.args[3..].iter();
     while let Some(option) = options.next() {
         let only = |other| condition == Condition::Always || condition == other;
@@ -123,8 +124,9 @@ fn set_with_options(call: &mut Call<'_>) -> Replied {
         } else if is(option, b"XX") && only(Condition::IfPresent) {
             condition = Condition::IfPresent;
         } else if let (Some(comparison), Condition::Always) = (Comparison::named(option), condition)
+            && compared.is_none_or(|(earlier, _)| earlier == comparison)
         {
-            condition = Condition::If(comparison, call.args.len() - options.len());
+            compared = Some((comparison, call.args.len() - options.len()));
             options.next().ok_or(CommandError::Syntax)?;
         } else if is(option, b"GET") {
             wants_old = true;
@@ -137,12 +139,14 @@ fn set_with_options(call: &mut Call<'_>) -> Replied {
         }
     }
     let expiry = expiry_of(call, time, keeps)?;
-    let is_due = match condition {
+    let mut is_due = match condition {
         Condition::Always => true,
         Condition::IfAbsent => may_add(call),
         Condition::IfPresent => call.keys.entry(call.args[1]).exists(),
-        Condition::If(comparison, position) => comparison.holds(call, position)?,
     };
+    if is_due && let Some((comparison, position)) = compared {
+        is_due = comparison.holds(call, position)?;
+    }
     match (wants_old, is_due) {
         (true, _) => return swap(call, is_due.then_some(expiry)),
         (false, true) => store(call, 2, expiry).map(|()| call.reply.ok())?,
