@@ -55,8 +55,6 @@ def same_as_redis(context):
         for key in agree(context, referee, links, 200_000 if context.long else 5_000, NewerCommands):
             if referee.call("TYPE", key) == b"stream":
                 equal(*(fields(link.ok("XINFO", "GROUPS", key)) for link in (links[0], referee)), f"the groups of {key}")
-        for command in ("INCREX {x} BYFLOAT 1 LBOUND inf SATURATE", "INCREX {x} BYFLOAT 1 UBOUND -inf", "SET {x} inf", "INCREX {x} BYFLOAT 1"):
-            equal(links[0].call(*command.split()), referee.call(*command.split()), command)
         cluster.verify()
 
 
@@ -74,6 +72,13 @@ def set_with_two_conditions(context):
     conditions = ("NX", "XX", "IFEQ a", "IFEQ b", "IFNE a", "IFNE b", f"IFDEQ {0:016}", f"IFDNE {0:016}")
     commands = [f"SET k v {one} {two} {get}" for one, two, get in itertools.product(conditions, conditions, ("", "GET"))]
     require_same(context, ("DEL k", "SET k a", "RPUSH k a"), commands)
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def increx_with_infinite_bounds(context):
+    lower, upper = (("", f"{name} inf", f"{name} -inf", f"{name} 3") for name in ("LBOUND", "UBOUND"))
+    commands = [f"INCREX k BYFLOAT 1 {' '.join(words)}" for words in itertools.product(lower, upper, ("", "SATURATE", "EX 100"))]
+    require_same(context, ("DEL k", "SET k 5", "SET k inf"), commands)
 
 
 @check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")

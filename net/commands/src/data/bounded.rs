@@ -36,6 +36,8 @@ trait Number: Copy + PartialOrd {
     const EVENT: KeyEvent;
     /// Follows the name of an argument that is no such number.
     const INVALID: &str;
+    /// The error if saturating would add more than such a number can hold.
+    const OVERFLOW: &str;
 
     fn limits() -> [Self; 2];
     fn parse(text: &[u8]) -> Option<Self>;
@@ -43,6 +45,10 @@ trait Number: Copy + PartialOrd {
     fn minus(self, other: Self) -> Option<Self>;
     fn text(self) -> Vec<u8>;
     fn reply(self, reply: &mut dyn ValueSink);
+
+    fn is_infinite(self) -> bool {
+        false
+    }
 
     fn read(name: &str, text: Option<&[u8]>, default: Self) -> Parsed<Self> {
         text.map_or(Some(default), Self::parse)
@@ -54,6 +60,7 @@ impl Number for i64 {
     const ZERO: Self = 0;
     const EVENT: KeyEvent = KeyEvent::IncrBy;
     const INVALID: &str = "is not an integer or out of range";
+    const OVERFLOW: &str = "applied increment would overflow";
 
     fn limits() -> [Self; 2] {
         [Self::MIN, Self::MAX]
@@ -84,6 +91,7 @@ impl Number for F80 {
     const ZERO: Self = Self::ZERO;
     const EVENT: KeyEvent = KeyEvent::IncrByFloat;
     const INVALID: &str = "is not a valid float";
+    const OVERFLOW: &str = "applied increment would be Infinity";
 
     fn limits() -> [Self; 2] {
         [Self::max().negated(), Self::max()]
@@ -91,7 +99,8 @@ impl Number for F80 {
 
     fn parse(text: &[u8]) -> Option<Self> {
         match Self::parse(text) {
-            Err(NotFinite::Infinite) => Some(Self::limits()[usize::from(!text.starts_with(b"-"))]),
+            Err(NotFinite::Infinite) if text.starts_with(b"-") => Some(Self::INFINITY.negated()),
+            Err(NotFinite::Infinite) => Some(Self::INFINITY),
             parsed => parsed.ok(),
         }
     }
@@ -112,6 +121,10 @@ impl Number for F80 {
 
     fn reply(self, reply: &mut dyn ValueSink) {
         reply.double(&String::from_utf8_lossy(&self.text()));
+    }
+
+    fn is_infinite(self) -> bool {
+        Self::is_infinite(self)
     }
 }
 
@@ -167,10 +180,8 @@ impl<'a> Options<'a> {
             N::read("LBOUND", self.lowest, min)?,
             N::read("UBOUND", self.highest, max)?,
         );
-        // An infinite bound was read as a limit, but lies beyond it.
-        let admits_none = lowest > highest || self.is_float && (lowest == max || highest == min);
         let expiry = match self.time {
-            _ if admits_none => {
+            _ if lowest > highest => {
                 return Err(CommandError::Other("LBOUND can't be greater than UBOUND"));
             }
             Some(time) => call.keys.expiry_at(time.deadline(call.name)?),
@@ -189,7 +200,7 @@ impl<'a> Options<'a> {
             }
         });
         let old = N::read("value", text.as_deref(), N::ZERO)?;
-        if self.is_float && (old == min || old == max) {
+        if old.is_infinite() {
             return Err(CommandError::Other("value cannot be Infinity"));
         }
         let new = match old.plus(step) {
@@ -198,9 +209,7 @@ impl<'a> Options<'a> {
             sum if sum.map_or(step < N::ZERO, |sum| sum < lowest) => lowest,
             _ => highest,
         };
-        let applied = new
-            .minus(old)
-            .ok_or(CommandError::Other("applied increment would overflow"))?;
+        let applied = new.minus(old).ok_or(CommandError::Other(N::OVERFLOW))?;
         let head = entry.head()?.filter(|head| !head.attributes.is_hidden());
         let attributes =
             Attributes::with_flags(head.map_or(0, |head| head.attributes.client_flags));

@@ -17,7 +17,7 @@ const EXPONENT_BIAS: u32 = 16_383 + 63;
 const DECIMALS_COUNT: usize = 17;
 const DECIMALS_UNIT: u128 = 10u128.pow(17);
 
-/// A finite number.
+/// A number. Parsing and adding give only finite ones.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 pub(crate) struct F80(X87DoubleExtended);
 
@@ -32,6 +32,7 @@ pub(crate) enum NotFinite {
 
 impl F80 {
     pub(crate) const ZERO: Self = Self(X87DoubleExtended::ZERO);
+    pub(crate) const INFINITY: Self = Self(X87DoubleExtended::INFINITY);
 
     /// Reads a decimal number, which must be all of `text`, rounded to nearest.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, NotFinite> {
@@ -68,6 +69,10 @@ impl F80 {
     /// The largest finite number.
     pub(crate) fn max() -> Self {
         Self(X87DoubleExtended::largest())
+    }
+
+    pub(crate) fn is_infinite(self) -> bool {
+        self.0.is_infinite()
     }
 
     pub(crate) fn negated(self) -> Self {
