@@ -74,8 +74,9 @@ class Generator:
         return options
 
     def bit_range(self):
-        """An optional range for BITCOUNT or BITPOS."""
-        return self.maybe(self.one(NUMBERS), self.one(NUMBERS), *self.maybe(self.one((b"BIT", b"byte"))))
+        """An optional range for BITCOUNT or BITPOS. It is valid, since Redis 7.0 checks it only if the key has a string."""
+        integers = NUMBERS[:NUMBERS.index(b"9223372036854775808")]
+        return self.maybe(self.one(integers), self.one(integers), *self.maybe(self.one((b"BIT", b"byte"))))
 
     def fields(self):
         """Subcommands of BITFIELD."""

@@ -82,6 +82,13 @@ def increx_with_infinite_bounds(context):
 
 
 @check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def ranges_of_bits_are_checked_before_the_key(context):
+    ranges = ("", "0", "x", "0 1", "0 x", "x 1", "0 1 BIT", "0 1 x", "0 x x", "0 1 BIT x")
+    commands = [f"{start} {words}" for start, words in itertools.product(("BITCOUNT k", "BITPOS k 0", "BITPOS k 2"), ranges)]
+    require_same(context, ("DEL k", "SET k a", "RPUSH k a"), commands)
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
 def consumers_that_ask_and_claim(context):
     """Asking in vain ends a consumer's idle time and no transaction. A blocked CLAIM gets what another has left undone."""
     with context.serve() as server, Connection(server.port) as link, Connection(server.port) as other:

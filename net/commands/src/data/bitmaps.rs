@@ -108,15 +108,14 @@ fn get_bit(call: &mut Call<'_>) -> Replied {
     call.reply_integer(byte.flatten().is_some_and(|byte| byte & bit(offset) != 0))
 }
 
-/// As in Redis, the range is read only if the key exists.
 fn bit_count(call: &mut Call<'_>) -> Replied {
+    let range = BitRange::to_count(&call.args[2..])?;
     let count = call.keys.entry(call.args[1]).read_string(|value| {
-        let range = BitRange::to_count(&call.args[2..])?;
         let all = 0..value.len() * 8;
         let bits = range.map_or(all, |range| bits_in(range, value, resolve_range));
-        Parsed::Ok(count_ones(value, &bits))
+        count_ones(value, &bits)
     })?;
-    call.reply_count(count.transpose()?.unwrap_or(0))
+    call.reply_count(count.unwrap_or(0))
 }
 
 fn bit_pos(call: &mut Call<'_>) -> Replied {
@@ -125,14 +124,14 @@ fn bit_pos(call: &mut Call<'_>) -> Replied {
         1 => true,
         _ => return Err(CommandError::BitWanted),
     };
+    let range = BitRange::to_search(&call.args[3..])?;
     let found = call.keys.entry(call.args[1]).read_string(|value| {
-        let range = BitRange::to_search(&call.args[3..])?;
         let bits = bits_in(range, value, cut_range);
         let behind = (!is_set && range.end.is_none() && !bits.is_empty()).then_some(bits.end);
-        Parsed::Ok(find_bit(value, &bits, is_set).or(behind).map_or(-1, length))
+        find_bit(value, &bits, is_set).or(behind).map_or(-1, length)
     })?;
     // A missing key is a value of zeros.
-    call.reply_integer(found.transpose()?.unwrap_or_else(|| -i64::from(is_set)))
+    call.reply_integer(found.unwrap_or_else(|| -i64::from(is_set)))
 }
 
 fn bit_op(call: &mut Call<'_>) -> Replied {

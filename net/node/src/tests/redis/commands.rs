@@ -207,10 +207,13 @@ fn lcs() -> impl Strategy<Value = Args> {
     })
 }
 
-/// Redis replies for a missing key before it parses the range, and does not parse the unit of a reversed range.
+/// A valid one: Redis 7.0 replies for a missing key before it parses the range, and does not parse the unit of a reversed range.
 fn bit_range() -> impl Strategy<Value = Args> + Clone {
+    let integer = number().prop_filter("an integer", |text| {
+        str::from_utf8(text).is_ok_and(|text| text.parse::<i64>().is_ok())
+    });
     let unit = proptest::option::of(text(&["BIT", "bit", "BYTE"]));
-    let range = (number(), number(), unit);
+    let range = (integer.clone(), integer, unit);
     proptest::option::of(range).prop_map(|range| match range {
         Some((start, end, unit)) => [start, end].into_iter().chain(unit).collect(),
         None => Vec::new(),
