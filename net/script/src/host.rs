@@ -24,10 +24,10 @@ pub trait Host {
         true
     }
 
-    /// Notes that the script holds about this much stored data, which it may go on to remove. Returns the memory that the
-    /// host needs by now to undo the script's writes.
-    fn hold(&mut self, bytes: usize) -> usize {
-        let _ = bytes;
+    /// Notes that the script holds about this much stored data, which it may go on to remove, of `received_bytes` in all.
+    /// Returns the memory that the host needs by now to undo the script's writes.
+    fn hold(&mut self, bytes: usize, received_bytes: usize) -> usize {
+        let _ = (bytes, received_bytes);
         0
     }
 

@@ -109,8 +109,8 @@ impl State {
             .replace(self.received_bytes.get() + bytes);
         if earlier + bytes > 0 {
             let held = bytes + earlier.min(self.heap.grown_bytes());
-            self.undo_bytes
-                .set(self.host.with(|host| host.hold(held)).unwrap_or(0));
+            let undo_bytes = self.host.with(|host| host.hold(held, earlier + bytes));
+            self.undo_bytes.set(undo_bytes.unwrap_or(0));
         }
     }
 

@@ -192,6 +192,26 @@ def a_copy_stays_if_its_source_is_gone_for_good(context):
             require(link.call("STRLEN", "moved") == 900_001, f"the value is lost after {copy}")
 
 
+def fail_after_reading_and_deleting(link, use):
+    """Returns the lengths of `jobs`, `big` and `moved`."""
+    script = f"""redis.call('lpop', 'jobs')
+        for n = 0, 899 do local element = redis.call('lindex', 'big', n) {use} end
+        redis.call('del', 'big') return string.rep('x', 2^30)"""
+    pipeline(link, [("RPUSH", "jobs", "job"), *[("RPUSH", "big", b"%010000d" % n) for n in range(900)]])
+    require("not enough memory" in link.call("EVAL", script, 0), "it exceeds its limit")
+    return pipeline(link, [("LLEN", key) for key in ("jobs", "big", "moved")])
+
+
+@check(timeout=60, **ONCE)
+def a_copy_made_in_lua_stays_if_its_source_is_gone_for_good(context):
+    with context.serve() as server, Connection(server.port) as link:
+        found = fail_after_reading_and_deleting(link, "")
+        require(found[0] == 1, f"the job is lost although nothing was copied: {found}")
+        link.ok("FLUSHALL")
+        found = fail_after_reading_and_deleting(link, "redis.call('rpush', 'moved', element)")
+        require(sum(found[1:]) == 900, f"the list is lost: {found}")
+
+
 @check(timeout=60, **ONCE)
 def a_job_stays_if_the_key_that_is_gone_was_not_copied(context):
     writes = commands_of("LPOP jobs; SUNIONSTORE all some none; DEL big", "")

@@ -117,8 +117,8 @@ impl Host for Caller<'_, '_, '_> {
         self.memory.reserve(bytes, received_bytes, self.shards)
     }
 
-    fn hold(&mut self, bytes: usize) -> usize {
-        self.memory.undo.hold(bytes)
+    fn hold(&mut self, bytes: usize, received_bytes: usize) -> usize {
+        self.memory.undo.hold(bytes, received_bytes)
     }
 
     fn can_undo(&self) -> bool {

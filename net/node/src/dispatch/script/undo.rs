@@ -2,9 +2,10 @@
 //!
 //! Only what a script has received can be lost with its reply. So recording begins when it gets stored data, and the
 //! logs are bounded by how much of that it holds. A command that exceeds the bound by itself is final. So are all
-//! before it, if they have changed or copied one of its keys, or exceed the bound together and find no free memory.
+//! before it, if they have changed or may have copied one of its keys, or exceed the bound together and find no free
+//! memory.
 
-use fulmar_commands::table::CommandSpec;
+use fulmar_commands::table::{CommandSpec, Flags};
 use fulmar_shard::{Account, Charge, Now, Purpose, Shard, ShardIndex, ShardSet};
 
 use crate::dispatch::held_shards::HeldShards;
@@ -21,6 +22,10 @@ pub(super) struct Undo {
     /// 0 until the script has received stored data.
     bytes_max: usize,
     bytes: usize,
+    /// All stored data that the script has received.
+    received_bytes: usize,
+    /// What it had received at its last storing write, and so the most that it can have copied through Lua.
+    copied_bytes_max: usize,
     /// The memory for what exceeds the bound. It is not the script's, so that it is free again when the logs are cleared.
     excess: Option<Charge>,
     /// The logs were cleared, so the script may have the only copy of something.
@@ -29,7 +34,8 @@ pub(super) struct Undo {
 
 impl Undo {
     /// See [`fulmar_script::Host::hold`].
-    pub(super) fn hold(&mut self, held_bytes: usize) -> usize {
+    pub(super) fn hold(&mut self, held_bytes: usize, received_bytes: usize) -> usize {
+        self.received_bytes = received_bytes;
         self.bytes_max = self.bytes_max.max(BASE_BYTES + HELD_FACTOR * held_bytes);
         (self.bytes).saturating_sub(self.excess.as_ref().map_or(0, Charge::bytes))
     }
@@ -49,6 +55,9 @@ impl Undo {
         }
         if self.bytes > self.bytes_max.max(BASE_BYTES) && !self.reserve_excess(shards) {
             self.give_up(shards);
+        }
+        if spec.flags.contains(Flags::DENY_OOM) {
+            self.copied_bytes_max = self.received_bytes;
         }
         // A pop removes no more than it has reserved for its reply.
         let room = if returns_data {
@@ -71,7 +80,9 @@ impl Undo {
     }
 
     pub(super) fn end_write(&mut self, only: Option<ShardIndex>, shards: &mut HeldShards<'_, '_>) {
-        let (mut has_overflowed, mut overlaps) = (false, false);
+        // A value that exceeds the bound may have been copied in batches. An undo would then delete the only copy.
+        let mut overlaps = self.copied_bytes_max > self.bytes_max;
+        let mut has_overflowed = false;
         for_each(only, shards, |shard| {
             let recorded = shard.undo_log.close();
             has_overflowed |= recorded.has_overflowed;
