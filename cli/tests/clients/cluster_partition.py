@@ -7,6 +7,7 @@ order of these events, the long form also their timing.
 """
 
 import concurrent.futures
+import itertools
 import random
 import signal
 import sys
@@ -267,6 +268,37 @@ def a_slow_transfer_does_not_time_out(context):
             network.slow_down(asked.index, "10gbit")
             network.slow_down(owner.index, "50mbit")
             require(link.ok("LPOP", key) == element, "another element")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def writers_wait_as_soon_as_a_stall_is_over(context):
+    """The link is slower than the writer, so the replica is far behind when it answers again."""
+    network = Network()
+    with Cluster(context, 2, network=network) as cluster, cluster.nodes[0].connect(30) as link:
+        owner, replica = cluster.nodes
+        commands = itertools.cycle(encode("SET", key, bytes(20_000)) for key in keys_of(cluster, [owner], 2_000, b"far"))
+
+        def longest_wait(seconds):
+            """Of the writes that begin within that time. They are paced to 20 MB/s."""
+            longest, end = 0, time.monotonic() + seconds
+            while (began := time.monotonic()) < end:
+                link.send(b"".join(itertools.islice(commands, 10)))
+                require([link.reply() for _ in range(10)] == [b"OK"] * 10, "a write has failed")
+                longest = max(longest, time.monotonic() - began)
+                time.sleep(max(0, began + 0.01 - time.monotonic()))
+            return longest
+
+        def wait_after_stall():
+            require(link.call("WAIT", 1, 20_000) == 1, "the replica has not caught up")
+            network.block_tcp(owner.index, replica.index)
+            longest_wait(0.3)
+            network.heal()
+            return longest_wait(0.8)
+
+        network.slow_down(owner.index, "80mbit")
+        waits = [wait_after_stall() for _ in range(3)]
+        context.note(f"the longest waits: {[round(one, 2) for one in waits]} s")
+        require(max(waits) >= 0.2, "no write has waited for the replica")
 
 
 @check(timeout=90, shards=(1,), only="fulmar")

@@ -260,7 +260,7 @@ impl<'n> RemoteNodes<'n> {
     #[inline]
     pub(crate) fn detect_stalls(&mut self, delivery: impl FnMut(ConnectionId) -> Option<Delivery>) {
         if self.stall_check_at.take_if(|at| *at <= self.now).is_some() {
-            let stall_ms = u64::from(self.shared.config.replica_lag_ms_max) / 4;
+            let stall_ms = replication::stall_ms(self.shared);
             self.links.detect_stalls(stall_ms, self.now, delivery);
         }
     }

@@ -13,6 +13,8 @@ use crate::link::replicate::replicate;
 
 /// Nobody waits for a replica that has not answered for this long. A busy one has said so by then.
 const REPLICA_SILENT_MS: u64 = 500;
+/// Linux may delay an acknowledgement by 40 ms.
+const STALL_MS_MIN: u64 = 60;
 /// How often the links are checked while a replica's answer takes at least this long.
 const STALL_CHECK_MS: u64 = 10;
 /// A link that was found cut counts as such for a few ticks.
@@ -95,6 +97,11 @@ impl RemoteNodes<'_> {
     }
 }
 
+/// A link that delivers nothing for this long has stalled.
+pub(super) fn stall_ms(shared: &Shared) -> u64 {
+    STALL_MS_MIN.max(u64::from(shared.config.replica_lag_ms_max) / 4)
+}
+
 /// Whether writers wait for a replica that has left batches unanswered for this long. May ask for a check of its link.
 fn is_awaited(
     (node, silent_ms): (NodeId, u64),
@@ -116,5 +123,7 @@ fn is_awaited(
                 .reached(Purpose::Replicate, now)
                 .any(|(one, _)| one == node)
     };
-    silent_ms < REPLICA_SILENT_MS && !links.has_stalled(node, now) || is_busy()
+    // After a stall, a short silence is enough to suspect the network again.
+    let is_cut_off = links.has_stalled(node, now) && silent_ms >= stall_ms(shared);
+    silent_ms < REPLICA_SILENT_MS && !is_cut_off || is_busy()
 }

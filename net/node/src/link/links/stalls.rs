@@ -8,9 +8,7 @@ use fulmar_protocol::node::Purpose;
 use super::{Links, Remote, State};
 use crate::host::{ConnectionId, Delivery};
 
-/// Linux may delay an acknowledgement by 40 ms.
-const STALL_MS_MIN: u64 = 60;
-/// How long a stall counts, so that the replica can catch up, and a lossy link does not stop writers between two stalls.
+/// How long a stall counts. A lossy link also delays the replica's answers, which this side's kernel does not show.
 const RECOVERY_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
@@ -25,7 +23,7 @@ impl StallWatch {
         match self.in_flight {
             _ if !delivery.is_in_flight || delivery.is_receiver_full => self.in_flight = None,
             Some((bytes, since)) if bytes == delivery.acknowledged_bytes => {
-                if now.ms_since(since) >= stall_ms.max(STALL_MS_MIN) {
+                if now.ms_since(since) >= stall_ms {
                     self.counts_until = now.plus_ms(RECOVERY_MS);
                 }
             }
@@ -97,10 +95,10 @@ mod tests {
                     acknowledged_bytes: 0,
                     ..delivery
                 },
-                1,
+                60,
                 Time(0),
             );
-            watch.observe(delivery, 1, Time(ms));
+            watch.observe(delivery, 60, Time(ms));
             assert_eq!(watch.counts_until, Time(counts_until), "{delivery:?}");
         }
     }
