@@ -119,4 +119,5 @@ def a_cluster_says_that_replicas_do_not_fit(context):
         wait_until(lambda: small.log_lines("waiting for memory"), 30, "the log says it")
         wait_until(lambda: "memory" in str(small.http("/-/readyz")), 10, "readyz says it", 0.05)
         wait_until(lambda: "waiting for memory" in str(small.status()), 10, "the status says it", 0.05)
+        wait_until(lambda: not any("seconds_left" in node.status()["moves"] for node in cluster.nodes), 20, "no node estimates the time left", 0.2)
         small.kill()

@@ -23,6 +23,8 @@ pub(super) const INFORM_MS_MAX: u64 = 500;
 /// The same for a node that has left: it hears nobody any more, and a quorum has the topology.
 const LEFT_INFORM_MS: u64 = 50;
 
+/// When no copy has become complete for this long, the speed so far says nothing about the time left.
+const FILLING_STUCK_MS: u64 = 5_000;
 /// A copy that does not fit is begun again and again. The message stays between the attempts.
 const NO_ROOM_MS: u64 = 5_000;
 const NO_ROOM: &str =
@@ -35,9 +37,14 @@ impl Control<'_> {
         if (self.process.cores.iter()).any(|core| core.counters.lacks_room.get() > 0) {
             self.lacked_room_at = Some(now);
         }
+        let filling = self.coordinator.filling();
+        if filling != self.filling.0 {
+            self.filling = (filling, now);
+        }
+        let is_stuck = self.lacks_room(now) || now.ms_since(self.filling.1) >= FILLING_STUCK_MS;
         let status = AdminStatus {
             moves: self.coordinator.moves(),
-            filling: self.coordinator.filling(),
+            filling: filling.filter(|_| !is_stuck),
             counters: self.coordinator.counters(),
             is_failing_over: self.coordinator.is_failing_over(),
             waiting_for: self.waiting_for(now),
@@ -57,8 +64,11 @@ impl Control<'_> {
         }
     }
 
+    fn lacks_room(&self, now: Time) -> bool {
+        (self.lacked_room_at).is_some_and(|at| now.ms_since(at) < NO_ROOM_MS)
+    }
+
     fn waiting_for(&self, now: Time) -> Option<String> {
-        let lacks_room = (self.lacked_room_at).is_some_and(|at| now.ms_since(at) < NO_ROOM_MS);
         let mut text = match (self.coordinator.decided(), &self.founding) {
             _ if self.has_left => return None,
             (None, _)
@@ -87,7 +97,7 @@ impl Control<'_> {
                 "waiting for the writes of a node that has stepped down for lack of memory"
                     .to_owned()
             }
-            _ if lacks_room && !Bug::HidesLackOfRoom.is_on() => NO_ROOM.to_owned(),
+            _ if self.lacks_room(now) && !Bug::HidesLackOfRoom.is_on() => NO_ROOM.to_owned(),
             _ if self.process.merges_count() > 0 => MERGING.to_owned(),
             _ if self.shared.admin.is_synced() => return None,
             _ if self.coordinator.moves().is_paused => {

@@ -128,7 +128,7 @@ struct MovesStatus {
     filling: usize,
     /// All copies that the plan includes and that are incomplete or missing.
     to_fill: usize,
-    /// Both are known once a copy has been filled.
+    /// Both are known once a copy has been filled, and as long as further ones are.
     #[serde(skip_serializing_if = "Option::is_none")]
     percent_filled: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
