@@ -14,7 +14,7 @@ use crate::change::effect::adding_bytes;
 use crate::transfer::{Assembler, ValueCursor};
 use crate::{Account, Budget, Buffer};
 
-pub(super) const LENGTH_BYTES: usize = 4;
+const LENGTH_BYTES: usize = 4;
 /// The length, and the change that tells the type.
 const HEADER_BYTES: usize = LENGTH_BYTES + 2;
 /// A digest has the elements of a collection with at most this many, and so many bytes of each name and value.

@@ -3,13 +3,11 @@
 //! The old value stays if it is no larger, so that a failover finds the key. The copy then takes no more memory than it will
 //! when it has caught up, so this keeps no copy from catching up that has room for its primary's keys.
 
-use fulmar_cluster::replication::Stamp;
-use fulmar_cluster::replication::limits::{ELEMENT_COST_BYTES, SET_BYTES_MAX};
+use fulmar_cluster::replication::{Elements, Stamp};
 use fulmar_engine::{Cache, Key};
 
 use super::ShardStore;
-use super::pieces::LENGTH_BYTES;
-use crate::transfer::ValueCursor;
+use super::pieces::Source;
 use crate::{Effect, Held, Writes};
 
 /// About what a deadline adds to an item.
@@ -35,7 +33,7 @@ impl ShardStore<'_> {
         let size = new.bytes_count + DEADLINE_BYTES * usize::from(new.has_deadline);
         let mut is_stored = false;
         if !self.cache.may_lose(key, new.has_deadline)
-            && let Some((old_size, is_plain)) = self.size_of(key)
+            && let Some((old_size, is_plain)) = self.size_of(key, size)
         {
             if is_plain && size <= old_size {
                 let budget = self.budget;
@@ -51,7 +49,8 @@ impl ShardStore<'_> {
     }
 
     /// The size of a string or a collection as it would arrive in one piece, and whether it takes that much memory.
-    fn size_of(&self, key: &Key<'_>) -> Option<(usize, bool)> {
+    /// A collection is measured only until it exceeds `new_size`.
+    fn size_of(&self, key: &Key<'_>, new_size: usize) -> Option<(usize, bool)> {
         let item = self.cache.peek_any(key, self.time)?;
         let deadline_bytes = DEADLINE_BYTES * usize::from(item.deadline().is_some());
         let Some(collection) = item.collection() else {
@@ -59,12 +58,9 @@ impl ShardStore<'_> {
             let is_plain = value.saved_bytes() == 0 && !value.is_on_flash();
             return Some((value.len() + deadline_bytes, is_plain));
         };
-        let len = collection.len();
-        (collection.bytes_of(0..len) + len * ELEMENT_COST_BYTES <= SET_BYTES_MAX).then(|| {
-            let mut piece = vec![0; LENGTH_BYTES];
-            ValueCursor::at(0).append_elements(&collection, usize::MAX, &mut piece);
-            (piece.len() + deadline_bytes, true)
-        })
+        let budget = self.budget;
+        let piece_bytes = Source { collection, budget }.skip(&mut Some(0), new_size + 1);
+        Some((piece_bytes + deadline_bytes, true))
     }
 }
 
