@@ -378,8 +378,15 @@ impl Budget {
         held: &mut dyn Held,
         now: Time,
     ) -> Result<(), Denial> {
+        // The wait is not ended if it fails, so the next parts don't wait again.
+        let has_waited = transit
+            .waits_since
+            .is_some_and(|at| now.0 >= at.0 + TURN_MS);
         let reserved = match kind {
             Input::Command => return self.admit_command(bytes, charge, transit, held, now),
+            _ if !has_waited && self.is_ahead_of_flash(held) => {
+                return Err(self.wait(transit, TURN_MS, now));
+            }
             Input::NodeData | Input::ReadReply if self.in_transit_bytes() > self.limit() / 4 => {
                 Err(Shortage::Full)
             }
@@ -390,10 +397,7 @@ impl Budget {
             transit.end_wait();
             return Ok(());
         }
-        // Earlier replies get a moment to leave. The wait is not ended, so the next parts don't wait again.
-        let has_waited = transit
-            .waits_since
-            .is_some_and(|at| now.0 >= at.0 + TURN_MS);
+        // Earlier replies get a moment to leave.
         if kind == Input::WriteReply && (has_waited || self.in_transit_bytes() == 0) {
             return charge
                 .reserve(bytes, Purpose::OnlyCopy, held)
@@ -432,7 +436,7 @@ impl Budget {
     ) -> Result<(), Denial> {
         let (all_bytes, limit) = (self.in_transit_bytes(), self.limit());
         let others_bytes = all_bytes.saturating_sub(transit.bytes());
-        if self.overdraft_bytes() > OVERDRAFT_BYTES_MAX / 2 && self.awaits_flash(held) {
+        if self.is_ahead_of_flash(held) {
             return Err(self.wait(transit, WAIT_MS_MAX, now));
         }
         // Leases end by themselves, so they are worth waiting for.
@@ -457,6 +461,11 @@ impl Budget {
             }
             _ => Err(self.wait(transit, WAIT_MS_MAX, now)),
         }
+    }
+
+    /// Whether input has to wait for the disk: at the end of the overdraft, values make room at once, even if that evicts them.
+    fn is_ahead_of_flash(&self, held: &mut dyn Held) -> bool {
+        self.overdraft_bytes() > self.overdraft_bytes_max() / 2 && self.awaits_flash(held)
     }
 
     /// Makes room for a command's next bytes without evicting stubs or outrunning the disk; true if that is impossible now. A command that waits or is

@@ -1,3 +1,4 @@
+use fulmar_engine::flash::{Header, Log, LogConfig};
 use fulmar_engine::{Cache, Config, Expiry, KeyHasher, Time};
 
 use super::*;
@@ -166,6 +167,39 @@ fn a_full_node_pauses_a_link_once_for_the_same_unread_replies() {
     assert!(!delays(900), "one reply always goes on");
     unread.set(5 << 20);
     assert!(delays(900));
+}
+
+#[test]
+fn a_link_waits_a_moment_for_the_disk() {
+    let config = Config::new(8 << 20, KeyHasher::new([1, 2, 3, 4]));
+    let mut cache = Cache::new(config).expect("sane limits");
+    let log_config = LogConfig {
+        file_bytes: 64 << 20,
+        ..LogConfig::default()
+    };
+    // Nothing writes its segments.
+    cache.use_flash(Log::new(Header::new(7, 64 << 20), log_config));
+    let noise: Vec<u8> = (0..500_u32)
+        .flat_map(|number| number.wrapping_mul(0x9e37_79b9).to_le_bytes())
+        .collect();
+    let is_behind = (0..9_000_u32).map(u32::to_le_bytes).any(|name| {
+        let stored = cache.set(&cache.key(&name), &noise, Expiry::Never, Time(0));
+        stored.is_ok() && cache.awaits_flash()
+    });
+    assert!(is_behind);
+
+    for kind in [Input::NodeData, Input::ReadReply, Input::WriteReply] {
+        let budget = Budget::new(64 << 20, 1, Eviction::Lru);
+        let mut buffers = Charge::new(Account::Connections, &budget);
+        buffers.set(5 << 20);
+        budget.free.store(-5 << 20, Relaxed);
+        let mut transit = Transit::default();
+        let waits = [0, 199, 200].map(|ms| {
+            let admitted = budget.admit(kind, 1, &mut buffers, &mut transit, &mut cache, Time(ms));
+            admitted == Err(Denial::Wait)
+        });
+        assert_eq!(waits, [true, true, false], "{kind:?}");
+    }
 }
 
 #[test]
