@@ -178,6 +178,47 @@ impl Cache {
         self.fit_after_unpinning();
     }
 
+    /// Deletes a key, and returns the segments of its string. `None`, and the key stays, unless that string is long,
+    /// plain and not leased. O(segments).
+    pub fn take_chain(&mut self, key: &Key<'_>, now: Time) -> Option<Chain> {
+        let handle = self.find_or_expire(key, now)?;
+        let meta = self.slab.meta(handle);
+        if !meta.has(Meta::CHAIN) || meta.has(Meta::ENCODED | Meta::LEASED) {
+            return None;
+        }
+        let segments = Extensions::chain(&self.slab, handle, meta);
+        self.slab.set_previous(segments.first, Handle::NONE);
+        self.slab.set_next(segments.last, Handle::NONE);
+        let mut at = segments.first.some();
+        while let Some(segment) = at {
+            self.mark_uncommitted(segment);
+            at = segment_after(&self.slab, segment);
+        }
+        // The item keeps the length, which its removal takes out of the counts.
+        let none = Segments {
+            len: segments.len,
+            ..Segments::NONE
+        };
+        Extensions::set_chain(&mut self.slab, handle, meta, none);
+        self.delete_found(key, Some(handle));
+        Some(Chain::of(self.share_of(key), segments, GROWTH_DIVISOR))
+    }
+
+    /// Frees the first segment of a chain, and returns its bytes; `None` if the chain is empty.
+    pub fn chain_pop_front(&mut self, chain: &mut Chain) -> Option<Vec<u8>> {
+        let first = chain.segments.first.some()?;
+        let bytes = self.chain_parts(chain).next()?.to_vec();
+        chain.segments.len -= bytes.len();
+        chain.segments.first = self.slab.next(first);
+        match chain.segments.first.some() {
+            Some(next) => self.slab.set_previous(next, Handle::NONE),
+            None => chain.segments.last = Handle::NONE,
+        }
+        self.mark_committed(first);
+        self.slab.free(first);
+        Some(bytes)
+    }
+
     /// Makes a chain the value of a key. O(segments).
     ///
     /// # Errors

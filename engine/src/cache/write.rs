@@ -58,6 +58,17 @@ impl Cache {
         }
     }
 
+    /// Whether a key can get a string of this length, given the memory.
+    ///
+    /// # Errors
+    /// Those of [`set`](Self::set), but for `OutOfMemory`.
+    pub fn check_storable(&self, key: &Key<'_>, value_len: usize) -> Result<(), StoreError> {
+        if key.range() > self.open_range_max {
+            return Err(StoreError::DatabaseClosed);
+        }
+        self.check_lengths(key, value_len)
+    }
+
     #[inline(always)]
     pub(super) fn check_lengths(&self, key: &Key<'_>, value_len: usize) -> Result<(), StoreError> {
         if key.bytes().len() > KEY_BYTES_MAX {

@@ -2,6 +2,7 @@
 
 import collections
 import itertools
+import os
 import time
 
 from checks import check
@@ -302,3 +303,32 @@ def a_rename_to_another_shard_evicts_little(context):
         count = link.ok("DBSIZE")
         link.ok("RENAME", "big", "other")
         require(link.ok("DBSIZE") > count * 0.85, f"{link.ok('DBSIZE')} of {count} keys are left")
+
+
+@check(timeout=60, **ONCE)
+def a_long_string_stays_if_its_new_share_is_too_small(context):
+    value = os.urandom(6 << 20)
+    with context.serve(max_memory="64MiB", shares="small PREFIX small: MAX 4MiB") as server, Connection(server.port) as link:
+        link.ok("SET", "long", value)
+        require("OOM" in str(link.call("RENAME", "long", "small:long")), "it is renamed")
+        require(link.ok("GET", "long") == value, "the string is lost")
+
+
+@check(timeout=60, **ONCE)
+def a_long_string_is_renamed_without_room_for_a_copy(context):
+    """Some of the names belong to the shard of the last one."""
+    value = os.urandom(12_345_678)
+    for eviction in ("lru", "noeviction"):
+        with context.serve(max_memory="48MiB", max_value_size="16MiB", eviction=eviction) as server, \
+                Connection(server.port, timeout=30) as link:
+            link.ok("SET", "name:0", value, "EX", 900)
+            for part in range(60):
+                pipeline(link, [("TOUCH", "name:0"), *(("SET", f"{part}:{number}", "x" * 3_000) for number in range(200))])
+            count = link.ok("DBSIZE")
+            for number in range(12):
+                link.ok("RENAME", f"name:{number}", f"name:{number + 1}")
+            require(link.ok("MOVE", "name:12", 1) == 1, "it has not moved")
+            require(link.ok("DBSIZE") > count * 0.9, f"{eviction}: {link.ok('DBSIZE')} of {count} keys are left")
+            wait_until(lambda: used_memory(link) <= 48 << 20, 2, "the memory is within the limit")
+            link.ok("SELECT", 1)
+            require(link.ok("GET", "name:12") == value and link.ok("TTL", "name:12") > 0, "the string has changed")

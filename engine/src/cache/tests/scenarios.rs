@@ -542,6 +542,30 @@ fn string_that_is_being_read_is_copied_for_a_large_edit_or_a_lease() {
 }
 
 #[test]
+fn taken_chain_goes_to_another_key_or_is_freed_piece_by_piece() {
+    let (mut cache, old, new) = (cache(8 * MIB), key(b"old"), key(b"new"));
+    let value = Vec::from_iter((0..=250).cycle().take(5 * MIB + 77));
+    assert_eq!(cache.set(&old, &value, Expiry::Never, Time(0)), Ok(()));
+    let lease = cache.lease(&old, Time(0)).expect("live");
+    assert!(cache.take_chain(&old, Time(0)).is_none());
+    cache.release(lease);
+
+    let chain = cache.take_chain(&old, Time(0)).expect("it is not leased");
+    cache.check_integrity();
+    assert_eq!(cache.set_chain(&new, chain, Expiry::Never, Time(0)), Ok(()));
+    assert!(value_of(&cache, b"old", Time(0)).is_none());
+
+    let (mut chain, mut seen) = (cache.take_chain(&new, Time(0)).expect("live"), Vec::new());
+    while let Some(piece) = cache.chain_pop_front(&mut chain) {
+        seen.extend(piece);
+        cache.check_integrity();
+    }
+    cache.chain_free(chain);
+    assert!(seen == value);
+    assert_eq!((cache.stats().value_bytes, cache.arriving_bytes()), (0, 0));
+}
+
+#[test]
 fn read_of_a_string_is_given_up_if_a_copy_would_evict() {
     let (mut cache, big) = (cache(8 * MIB), key(b"big"));
     for (name, len) in [(&key(b"other"), 4 * MIB), (&big, 2 * MIB)] {

@@ -83,7 +83,7 @@ impl Shard {
 
     /// Keeps a value for an undo, and for followers.
     #[inline(always)]
-    fn prepare_to_replace(&mut self, key: &Key<'_>, now: Now) {
+    pub(crate) fn prepare_to_replace(&mut self, key: &Key<'_>, now: Now) {
         self.undo_log.save_value(&self.cache, key, now.time);
         self.keep_for_followers(key, now);
     }

@@ -6,11 +6,11 @@
 
 use fulmar_engine::Draft;
 use fulmar_engine::PackedCopy;
-use fulmar_engine::{Collection, CollectionType, Database, Expiry, Item};
+use fulmar_engine::{Collection, CollectionType, Expiry, Item};
 use fulmar_protocol::CommandError;
 
 use super::{Entry, Keyspace};
-use crate::transfer::{Copied, copy, move_in_pieces};
+use crate::transfer::{Copied, Placed, copy, move_in_pieces};
 use crate::{CollectionEdit, KeyEvent, Random, Steps};
 
 #[inline(always)]
@@ -136,12 +136,11 @@ impl Keyspace<'_> {
     /// that; else true if the collection has left `from`, which it may if `moves`.
     pub(super) fn transfer_collection(
         &mut self,
-        (from, kind): (&[u8], CollectionType),
-        (database, to): (Database, &[u8]),
-        (expiry, moves): (Expiry, bool),
+        (from, (target, to)): (Placed<'_>, Placed<'_>),
+        (kind, expiry): (CollectionType, Expiry),
+        moves: bool,
     ) -> Result<Option<bool>, CommandError> {
-        let (from, (target, to), now) = (self.shards.place(from), self.shards.place(to), self.now);
-        let (to, may_pause) = (to.in_database(database), self.may_take_steps());
+        let (now, may_pause) = (self.now, self.may_take_steps());
         if moves
             && from.0 == target
             && self

@@ -28,6 +28,7 @@ pub(crate) use steps::WORK_BYTES;
 pub use steps::{Builder, Target};
 pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
 
+use crate::transfer::{Placed, move_string};
 use crate::{
     Account, Charge, Claim, Content, KeyEvent, LEASED_BYTES_MIN, Now, PREFETCH_KEYS_MAX,
     PrefetchBatch, Purpose, ShardSet, StagedChain, Writes,
@@ -276,16 +277,20 @@ impl<'s> Keyspace<'s> {
         replaces: bool,
         (left, came): (Option<KeyEvent>, KeyEvent),
     ) -> Result<Option<bool>, CommandError> {
-        let (shard, key) = self.shards.locate(from);
-        let begins_move = left.is_some() && !shard.consumers.copy_sources.contains(&key);
-        let may_grow = to.len() > from.len() || database != key.database();
+        let (from, (target, to)) = (self.shards.place(from), self.shards.place(to));
+        let (source, key, to) = (from.0.index(), from.1, (target, to.in_database(database)));
+        let is_in_steps = (self.shards.at(source).consumers.copy_sources).contains(&key);
+        let begins_move = left.is_some() && !is_in_steps;
+        let may_grow = to.1.bytes().len() > key.bytes().len() || database != key.database();
+        let budget = self.shards.budget().filter(|_| begins_move).cloned();
         // A move may exceed the limit until its source is freed. What it takes beyond that must not add up.
         // Asking may evict, so it comes before the source is looked up.
-        let lacks_room = begins_move
-            && may_grow
-            && (self.shards.budget().cloned()).is_some_and(|one| one.is_exceeded(self.shards));
-        let (shard, key) = self.shards.locate(from);
-        let item = match shard.consumers.copy_sources.contains(&key) {
+        let lacks_room = may_grow
+            && budget
+                .as_ref()
+                .is_some_and(|one| one.is_exceeded(self.shards));
+        let shard = self.shards.at(source);
+        let item = match is_in_steps {
             true => shard.cache.peek(&key, self.now.time),
             false => shard.cache.get(&key, self.now.time),
         };
@@ -298,85 +303,92 @@ impl<'s> Keyspace<'s> {
         let expiry = expiry_of(&item);
         let attributes = Attributes::with_flags(item.attributes().client_flags);
         let kind = item.collection().map(|collection| collection.kind());
-        let share = shard.cache.shares().of_key(database, to);
-        let stays_in_share = left.is_some() && shard.cache.share_of(&key) == share;
-        let is_leased = shard.cache.is_leased(&key);
+        let len = item.string().map_or(0, |value| value.len());
+        let share = shard.cache.share_of(&to.1);
+        let (shares, stays_in_share) = (
+            ShareSet::EMPTY.with(share),
+            shard.cache.share_of(&key) == share,
+        );
         let entering_bytes = (begins_move && !stays_in_share)
             .then(|| shard.cache.footprint(&key, self.now.time))
             .flatten();
-        if !replaces && self.entry_in(database, to).exists() {
+        if !replaces && self.entry_at(to).exists() {
             return Ok(Some(false));
         }
-        if lacks_room {
-            return Err(CommandError::OutOfMemory);
-        }
+        let mut admits = |bytes| {
+            (budget.as_ref())
+                .is_none_or(|one| one.admits(Writes::Storing(bytes), shares, self.shards))
+        };
         // The rest of that share's reserve is for those who drain it.
-        if let Some(bytes) = entering_bytes
-            && let Some(budget) = self.shards.budget().cloned()
-            && !budget.admits(
-                Writes::Storing(bytes),
-                ShareSet::EMPTY.with(share),
-                self.shards,
-            )
-        {
+        if lacks_room || entering_bytes.is_some_and(|bytes| !admits(bytes)) {
             return Err(CommandError::OutOfMemory);
         }
-        let has_left = match kind {
-            Some(kind) => {
-                self.transfer_collection((from, kind), (database, to), (expiry, left.is_some()))?
+        let has_left = if let Some(kind) = kind {
+            self.transfer_collection((from, to), (kind, expiry), left.is_some())?
+        } else {
+            // Longer names must not add up beyond the share's maximum either. A short value has only the share's reserve.
+            let may_add_up = may_grow && budget.as_ref().is_some_and(|one| one.needs_claims());
+            let may_exceed = begins_move && (!may_add_up || len >= PAGE_BYTES / 2 && admits(0));
+            let kept = (expiry, attributes);
+            let has_left = may_exceed && move_string(self.shards, (&from, &to), kept, self.now)?;
+            if !has_left {
+                self.copy_string((from, to), kept, (left.is_some(), may_exceed))?;
             }
-            None => {
-                let mut source = self.entry(from);
-                let _charge = source.reserve_copies(1)?;
-                // The room for that copy may have cost the key itself.
-                let value = source.peek_string()?.ok_or(CommandError::OutOfMemory)?;
-                // A compressed value frees less than it takes again, and a leased one nothing.
-                let frees_as_much = stays_in_share
-                    && !is_leased
-                    && value.saved_bytes() == 0
-                    && !value.is_on_flash();
-                let writes = if frees_as_much {
-                    Writes::Moving(2 * value.len())
-                } else {
-                    Writes::Storing(value.len())
-                };
-                let value = value.to_vec();
-                let budget = self
-                    .shards
-                    .budget()
-                    .filter(|budget| left.is_some() && budget.needs_claims())
-                    .cloned();
-                let shares = ShareSet::EMPTY.with(share);
-                // Longer names must not add up beyond the share's maximum either. A short value has only the share's reserve.
-                let exceeds = frees_as_much
-                    && budget.as_ref().filter(|_| may_grow).is_none_or(|budget| {
-                        value.len() >= PAGE_BYTES / 2
-                            && budget.admits(Writes::Storing(0), shares, self.shards)
-                    });
-                let _claim = budget.and_then(|budget| budget.claim_in(shares, writes, self.shards));
-                let exceeded = self.shards.locate(to).0.cache.exceed_maximums(exceeds);
-                let stored = self.entry_in(database, to).store_item(
-                    Content::Bytes(&value),
-                    (expiry, attributes),
-                    None,
-                );
-                self.shards.locate(to).0.cache.exceed_maximums(exceeded);
-                stored?;
-                Some(false)
-            }
+            Some(has_left)
         };
         let Some(has_left) = has_left else {
             return Ok(None);
         };
         if let Some(left) = left {
-            let (shard, key) = self.shards.locate(from);
+            let shard = self.shards.at(source);
             if !has_left {
                 shard.delete(&key, None, self.now);
             }
             shard.report(left, &key);
         }
-        self.entry_in(database, to).report(came);
+        self.entry_at(to).report(came);
         Ok(Some(true))
+    }
+
+    /// Gives `to` a copy of the string of `from`. If it `moves`, the caller deletes that next.
+    fn copy_string(
+        &mut self,
+        (from, to): (Placed<'_>, Placed<'_>),
+        kept: (Expiry, Attributes),
+        (moves, may_exceed): (bool, bool),
+    ) -> Result<(), CommandError> {
+        let mut source = self.entry_at(from);
+        let _charge = source.reserve_copies(1)?;
+        // The room for that copy may have cost the key itself.
+        let value = source.peek_string()?.ok_or(CommandError::OutOfMemory)?;
+        let cache = &source.shard.cache;
+        let share = cache.share_of(&to.1);
+        // A compressed value frees less than it takes again, and a leased one nothing.
+        let frees_as_much = moves
+            && cache.share_of(&from.1) == share
+            && !cache.is_leased(&from.1)
+            && value.saved_bytes() == 0
+            && !value.is_on_flash();
+        let writes = if frees_as_much {
+            Writes::Moving(2 * value.len())
+        } else {
+            Writes::Storing(value.len())
+        };
+        let value = value.to_vec();
+        let budget = (self.shards.budget())
+            .filter(|one| moves && one.needs_claims())
+            .cloned();
+        let shares = ShareSet::EMPTY.with(share);
+        let _claim = budget.and_then(|budget| budget.claim_in(shares, writes, self.shards));
+        let mut target = self.entry_at(to);
+        let exceeded = (target.shard.cache).exceed_maximums(frees_as_much && may_exceed);
+        let stored = target.store_item(Content::Bytes(&value), kept, None);
+        target.shard.cache.exceed_maximums(exceeded);
+        stored
+    }
+
+    fn entry_at<'k>(&mut self, (shard, key): Placed<'k>) -> Entry<'_, 'k> {
+        Entry::new(self.shards.at(shard.index()), key, self.now)
     }
 
     /// A key of any database.

@@ -20,7 +20,7 @@ const RESTARTS_MAX: u8 = 3;
 const IDLE_MS_MAX: u64 = 2_000;
 
 /// A key with its shard.
-pub(super) type Placed<'k> = (ShardIndex, Key<'k>);
+pub(crate) type Placed<'k> = (ShardIndex, Key<'k>);
 
 #[derive(PartialEq)]
 struct Name(ShardIndex, Database, Box<[u8]>);

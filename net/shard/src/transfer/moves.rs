@@ -1,14 +1,17 @@
-//! Moves a collection to another shard or share when there is no room for a copy: each piece leaves the source as soon as the
-//! target has it, and its memory follows.
+//! Moves a large value without room for a copy. Between shards or shares it goes piece by piece, and the memory of each
+//! piece follows it.
 
-use fulmar_engine::{Collection, CollectionType, Direction, Expiry};
+use fulmar_engine::{Attributes, Collection, CollectionType, Direction, Expiry};
 use fulmar_protocol::CommandError;
 
 use super::copy::{PIECE_BYTES, Placed};
 use crate::change::effect::{ChangesEncoder, ElementChange, ElementChanges};
-use crate::{Cause, Effect, Now, ShardSet, Writes};
+use crate::keyspace::failure;
+use crate::{Budget, Cause, Claim, Content, Effect, Entry, Now, ShardSet, StagedChain, Writes};
 
-/// What a new tree may need beyond twice the memory of the old one.
+/// A shorter string is cheaper to copy than the pieces are to make room for.
+const STRING_BYTES_MIN: usize = 4 * PIECE_BYTES;
+/// What a new value may need beyond twice the memory of the pieces that move.
 const SLACK_BYTES: usize = 1 << 20;
 /// So much is kept free for the next piece, or the target would evict its own items.
 const AHEAD_BYTES: isize = 4 * PIECE_BYTES.cast_signed();
@@ -62,16 +65,7 @@ pub(crate) fn move_in_pieces(
         };
         let (piece, names) = first_piece(&rest, moved_count);
         let lease = cache.hold(&from.1, now.time);
-        for _ in 0..GATHERING_STEPS_MAX {
-            if cache.free_bytes() >= AHEAD_BYTES.unsigned_abs() || !cache.gather_spare() {
-                break;
-            }
-        }
-        // Otherwise a script on another core could take the pages that the source gives back now.
-        if let Some(claim) = &claim {
-            claim.settle_credit();
-        }
-        let _ = budget.make_room(available + AHEAD_BYTES, usize::MAX, shards);
+        make_room_for_piece(shards, source, (&budget, claim.as_ref()), available);
         let editor = shards.at(target).cache.draft_editor(&mut draft);
         let is_added = (editor.zip(ElementChanges::new(&piece)))
             .is_some_and(|(mut editor, changes)| changes.apply(&mut editor));
@@ -106,6 +100,95 @@ pub(crate) fn move_in_pieces(
     };
     source.emit_write(&from.1, Cause::Command(None), effect, false, now);
     stored.and_then(|()| is_whole.then_some(()).ok_or(CommandError::OutOfMemory))
+}
+
+/// Gives `to` the string of `from`. Within a shard and a share the segments stay where they are. False if the string has
+/// to be copied: it is short, on flash or leased, or its new share has to make room first. Both shards must be held.
+pub(crate) fn move_string(
+    shards: &mut dyn ShardSet,
+    (from, to): (&Placed<'_>, &Placed<'_>),
+    (expiry, attributes): (Expiry, Attributes),
+    now: Now,
+) -> Result<bool, CommandError> {
+    let (source, target) = (from.0.index(), to.0.index());
+    let cache = &shards.at(source).cache;
+    let old_share = cache.share_of(&from.1);
+    let len =
+        (cache.peek(&from.1, now.time)).map_or(0, |item| item.string().map_or(0, |one| one.len()));
+    let Some(budget) = shards.budget().filter(|_| len >= STRING_BYTES_MIN).cloned() else {
+        return Ok(false);
+    };
+    // The source is gone before the target is stored, so whatever can refuse that is asked first.
+    let shard = shards.at(target);
+    (shard.cache.check_storable(&to.1, len)).map_err(failure::store)?;
+    if attributes != Attributes::NONE {
+        shard.require_attributes()?;
+    }
+    let share = shard.cache.share_of(&to.1);
+    let stays = source == target && share == old_share;
+    let bytes_max = if stays { 0 } else { 2 * len } + SLACK_BYTES;
+    // Another share would evict the string itself if that took it above its maximum.
+    let shares = shard.cache.shares();
+    let room = (shares[share].bytes_max).saturating_sub(shares.usage().bytes_of(share));
+    if shard.cache.growth_bytes() < bytes_max || share != old_share && room < len + len / 8 {
+        return Ok(false);
+    }
+    let shard = shards.at(source);
+    shard.prepare_to_replace(&from.1, now);
+    let Some(mut chain) = shard.cache.take_chain(&from.1, now.time) else {
+        return Ok(false);
+    };
+    // With that no allocation can fail.
+    let claim = budget.claim(Writes::Moving(bytes_max), shards);
+    let exceeded = shards.at(target).cache.exceed_maximums(true);
+    let mut filled = Ok(());
+    if !stays {
+        let available = budget.available().min(0);
+        let mut rest =
+            std::mem::replace(&mut chain, shards.at(target).cache.chain_begin(share, len));
+        while filled.is_ok()
+            && let Some(piece) = shards.at(source).cache.chain_pop_front(&mut rest)
+        {
+            make_room_for_piece(shards, source, (&budget, claim.as_ref()), available);
+            filled = shards.at(target).cache.chain_push(&mut chain, &piece);
+        }
+        shards.at(source).cache.chain_free(rest);
+    }
+    let (shard, staged) = (shards.at(target), StagedChain { shard: to.0, chain });
+    let stored = match filled {
+        Ok(()) => Entry::new(shard, to.1, now).store_item(
+            Content::Chain(staged),
+            (expiry, attributes),
+            None,
+        ),
+        Err(error) => {
+            shard.free_staged(staged);
+            Err(failure::store(error))
+        }
+    };
+    shard.cache.exceed_maximums(exceeded);
+    (shards.at(source)).emit_write(&from.1, Cause::Command(None), Effect::Deleted, false, now);
+    stored.map(|()| true)
+}
+
+/// Frees the memory of the next pieces beyond `available`, if possible from what the source has given up.
+fn make_room_for_piece(
+    shards: &mut dyn ShardSet,
+    source: usize,
+    (budget, claim): (&Budget, Option<&Claim>),
+    available: isize,
+) {
+    let cache = &mut shards.at(source).cache;
+    for _ in 0..GATHERING_STEPS_MAX {
+        if cache.free_bytes() >= AHEAD_BYTES.unsigned_abs() || !cache.gather_spare() {
+            break;
+        }
+    }
+    // Otherwise a script on another core could take the pages that the source gives back now.
+    if let Some(claim) = claim {
+        claim.settle_credit();
+    }
+    let _ = budget.make_room(available + AHEAD_BYTES, usize::MAX, shards);
 }
 
 /// The changes that add its first elements behind `moved_count` others, and the names of these elements.
