@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from checks import check
 from compressed.values import FILLING, MEMORY, ONCE, info, require_all, value, wait_for_compression
 from harness import require, wait_until
-from keeping.data import send_all
+from keeping.data import frames, send_all
 from resp import Connection, encode
 
 # Twice the memory.
@@ -107,6 +107,32 @@ def when_all_are_edited_or_renamed(context):
             wait_for_compression(link)
             pipe_commands(link, [[word.format(number) for word in command] for number in MANY])
             require(not info(link, "evicted_keys"), f"{command[0]} has evicted {info(link, 'evicted_keys')} keys")
+
+
+@check(timeout=60, **ONCE)
+def a_renamed_string_stays_compressed(context):
+    with context.serve(**MEMORY, eviction="noeviction") as server, Connection(server.port, 60) as link:
+        pipe(link, "one", FILLING)
+        wait_for_compression(link)
+        count, numbers = info(link, "compressed_keys"), FILLING[:1_000]
+        # Nothing is compressed within a transaction.
+        pipe_commands(link, [("MULTI",), *(("RENAME", f"page:{number}", f"next:{number}") for number in numbers), ("INFO",)])
+        left = int(link.ok("EXEC")[-1].split(b"\ncompressed_keys:")[1].split()[0])
+        require(left >= count, f"{left} of {count} strings are compressed")
+        require_all(link, "one", numbers, "next")
+
+
+@check(timeout=60, **ONCE)
+def a_full_server_renames_compressed_strings(context):
+    with context.serve(max_memory="32MiB", compression=None, eviction="noeviction") as server, Connection(server.port, 60) as link:
+        numbers = range(20_000)
+        pipe(link, "one", numbers)
+        wait_for_compression(link)
+        frames(link, (("SET", f"noise:{number}", value("noise", number, 20_000)) for number in range(1_700)))
+        pipe_commands(link, [("MULTI",), *(("RENAME", f"page:{number}", f"next:{number}") for number in numbers[:3_000])])
+        replies = link.ok("EXEC")
+        require(replies.count(b"OK") == 3_000, f"{replies.count(b'OK')} of 3000 keys were renamed")
+        require_all(link, "one", numbers[:3_000], "next")
 
 
 @check(timeout=120, **ONCE)

@@ -16,7 +16,7 @@ mod writes;
 use std::sync::Arc;
 
 use fulmar_cluster::FormatLevel;
-use fulmar_engine::{Cache, Codebook, Effort, Guide, Key, ShareId, Shares, Time};
+use fulmar_engine::{Cache, Codebook, Compressed, Effort, Guide, Key, ShareId, Shares, Time};
 
 use self::learner::Outlook;
 pub use self::learner::{Learner, Lesson};
@@ -87,6 +87,10 @@ impl Compression {
     fn is_tight(&self) -> bool {
         self.outlook.highest_pressure() >= Pressure::Evicting
     }
+
+    fn keeps_plain(&self, key: &[u8]) -> bool {
+        self.hot_keys.iter().any(|hot| *hot.key == *key) || self.learner.is_exempt(key)
+    }
 }
 
 struct ShardGuide<'a> {
@@ -97,10 +101,9 @@ struct ShardGuide<'a> {
 
 impl Guide for ShardGuide<'_> {
     fn codebook(&self, share: ShareId, key: &[u8]) -> Option<&Codebook> {
-        let is_hot = self.compression.hot_keys.iter().any(|hot| *hot.key == *key);
         self.plan
             .codebook(share, key)
-            .filter(|_| !is_hot && !self.compression.learner.is_exempt(key))
+            .filter(|_| !self.compression.keeps_plain(key))
     }
 
     fn note_resized(&mut self, key: &Key<'_>, bytes: usize) {
@@ -309,6 +312,17 @@ impl Shard {
         own.lesson = own.lesson.take().or(lesson);
         (own.outlook, own.reviewed_at) = (outlook, Some(now));
         self.check_writes(checks_writes, unchecked_bytes.max(BURST_BYTES));
+    }
+
+    /// Gives a string that was just stored the compressed form that it had elsewhere, unless its key is to stay plain.
+    pub(crate) fn adopt_compressed(&mut self, key: &Key<'_>, string: &Compressed<'_>, now: Now) {
+        if (self.compression.as_ref()).is_some_and(|own| own.keeps_plain(key.bytes())) {
+            return;
+        }
+        self.cache.adopt_compressed(key, string);
+        if let Some(item) = self.cache.peek(key, now.time) {
+            self.survey.note_resized(key, self.cache.bytes_of(&item));
+        }
     }
 
     /// Reading a plain string is cheaper.

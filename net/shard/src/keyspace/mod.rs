@@ -16,7 +16,7 @@ mod walk;
 
 pub use entry::{Entry, Value};
 use fulmar_engine::limits::PAGE_BYTES;
-use fulmar_engine::{Attributes, Database, Expiry, Item, Key, ShareSet};
+use fulmar_engine::{Attributes, Compressed, Database, Expiry, Item, Key, ShareSet};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
 pub use items::Head;
@@ -363,7 +363,7 @@ impl<'s> Keyspace<'s> {
         let value = source.peek_string()?.ok_or(CommandError::OutOfMemory)?;
         let cache = &source.shard.cache;
         let share = cache.share_of(&to.1);
-        // A compressed value frees less than it takes again, and a leased one nothing.
+        // A compressed value frees less than it takes if it has to stay plain, and a leased one nothing.
         let frees_as_much = moves
             && cache.share_of(&from.1) == share
             && !cache.is_leased(&from.1)
@@ -374,6 +374,7 @@ impl<'s> Keyspace<'s> {
         } else {
             Writes::Storing(value.len())
         };
+        let compressed = value.compressed().map(Compressed::into_owned);
         let value = value.to_vec();
         let budget = (self.shards.budget())
             .filter(|one| moves && one.needs_claims())
@@ -384,6 +385,9 @@ impl<'s> Keyspace<'s> {
         let exceeded = (target.shard.cache).exceed_maximums(frees_as_much && may_exceed);
         let stored = target.store_item(Content::Bytes(&value), kept, None);
         target.shard.cache.exceed_maximums(exceeded);
+        if let Some(string) = compressed.filter(|_| stored.is_ok()) {
+            target.shard.adopt_compressed(&to.1, &string, target.now);
+        }
         stored
     }
 

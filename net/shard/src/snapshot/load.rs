@@ -365,13 +365,7 @@ impl Shard {
         item_of(record, now)
             .store_string(key, &[&plain], &mut self.cache, now.time)
             .then_some(())?;
-        if !self
-            .compression
-            .as_ref()
-            .is_some_and(|own| own.learner.is_exempt(key.bytes()))
-        {
-            self.cache.adopt_compressed(key, &string);
-        }
+        self.adopt_compressed(key, &string, now);
         Some(())
     }
 
