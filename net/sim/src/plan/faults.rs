@@ -162,6 +162,7 @@ pub(super) fn choose(setup: &Setup, rng: &mut Rng) -> Vec<Fault> {
             }
         }
         (true, 13..15) => chooser.add_power_cut(),
+        (true, 15) if setup.cores.len() == 3 => chooser.add_slow_detours(),
         (true, 20..24) => chooser.add_staggered_deaths(),
         (true, 24..) if setup.cores.len() > 1 => chooser.add_fault_during_healing(),
         (true, _) => {
@@ -371,6 +372,29 @@ impl Chooser<'_> {
                 kind,
             });
         }
+    }
+
+    /// Again and again, a direct link replaces a detour through a slow node, on which commands are still under way.
+    fn add_slow_detours(&mut self) {
+        let node = self.node();
+        self.faults.push(Fault {
+            at_ms: 1_200,
+            for_ms: 9_000,
+            kind: FaultKind::Delay { node, ms: 30 },
+        });
+        let kind = FaultKind::Cut {
+            from: (node + 1) % 3,
+            to: (node + 2) % 3,
+            is_one_way: false,
+            is_tcp_only: true,
+            delivers_late: self.rng.bool(),
+        };
+        let cuts = [1_300, 3_500, 5_700, 7_900].map(|at_ms| Fault {
+            at_ms,
+            for_ms: 1_000,
+            kind,
+        });
+        self.faults.extend(cuts);
     }
 
     fn add_crashes(&mut self) {
