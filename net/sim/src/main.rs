@@ -8,7 +8,9 @@ use clap::Parser;
 use fulmar_sim::{BUGS, Bug, Plan, Report, Tally, run, shrink, trace};
 use rustix::time::{ClockId, clock_gettime};
 
-const SEEDS_PER_BUG_MAX: u64 = 2_000;
+/// So many plans are searched for those that mention some words. That takes seconds, so the words may be rare.
+const PLANS_MAX: u64 = 1_000_000;
+const RUNS_PER_BUG_MAX: usize = 300;
 /// The CPU time of an ordinary run is about a second.
 const RUN_MAX: Duration = Duration::from_secs(120);
 
@@ -27,10 +29,10 @@ struct Arguments {
     /// Put a mended bug back; a wrong name lists them
     #[arg(long, value_parser = bug_named)]
     bug: Option<Bug>,
-    /// Put each bug back in turn, and fail if one is not found within 2,000 seeds
-    #[arg(long, conflicts_with = "bug")]
+    /// Put each bug back in turn, or only that of --bug, and fail if 300 plans that suit it don't show it
+    #[arg(long, conflicts_with = "with")]
     find_bugs: bool,
-    /// Run only the seeds whose plan mentions this, such as StopAll; join several words with +
+    /// Run only the seeds whose plan mentions this, such as StopAll; join several words with +, and exclude one with !
     #[arg(long, value_name = "WORD")]
     with: Option<String>,
     /// List all seeds that have a finding, instead of shrinking the first
@@ -74,7 +76,8 @@ fn main() -> ExitCode {
     if arguments.find_bugs {
         let missed_count = BUGS
             .into_iter()
-            .filter(|&(bug, word)| !finds(bug, word, first))
+            .filter(|&(bug, _)| arguments.bug.is_none_or(|only| only == bug))
+            .filter(|&(bug, words)| !finds(bug, words, first))
             .count();
         return ExitCode::from(u8::from(missed_count > 0));
     }
@@ -83,9 +86,10 @@ fn main() -> ExitCode {
         Duration::from_secs(minutes.saturating_mul(60))
     });
     let mut totals = Totals::default();
-    let is_wanted =
-        |&seed: &u64| (arguments.with.as_ref()).is_none_or(|word| mentions(&Plan::new(seed), word));
-    if !(0..count.min(SEEDS_PER_BUG_MAX)).any(|step| is_wanted(&first.wrapping_add(step))) {
+    let is_wanted = |&seed: &u64| {
+        (arguments.with.as_ref()).is_none_or(|words| Plan::new(seed).mentions(words.split('+')))
+    };
+    if !(0..count.min(PLANS_MAX)).any(|step| is_wanted(&first.wrapping_add(step))) {
         eprintln!("no plan of these seeds matches; --with needs the spelling that --trace prints");
         return ExitCode::from(2);
     }
@@ -111,11 +115,6 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(totals.findings > 0 || !idle.is_empty()))
 }
 
-fn mentions(plan: &Plan, words: &str) -> bool {
-    let text = plan.to_string();
-    words.split('+').all(|word| text.contains(word))
-}
-
 /// Stable Rust has no `cfg` for overflow checks, so this tries one.
 fn has_checks() -> bool {
     let hook = std::panic::take_hook();
@@ -126,20 +125,26 @@ fn has_checks() -> bool {
 }
 
 /// Looks for a seed that has a finding with the bug, and none without it.
-fn finds(bug: Bug, word: &str, first: u64) -> bool {
-    for seed in (0..SEEDS_PER_BUG_MAX).map(|step| first.wrapping_add(step)) {
-        let mut plan = Plan::new(seed);
-        plan.bug = Some(bug);
-        if mentions(&plan, word)
-            && let Some(finding) = run_or_exit(&plan, seed).finding
-            && run(&Plan::new(seed)).finding.is_none()
-        {
-            println!("{bug:?}: found by seed {seed}: {finding}");
-            return true;
-        }
+fn finds(bug: Bug, words: &[&str], first: u64) -> bool {
+    let (began, mut runs_count) = (cpu_time(), 0);
+    let found = (0..PLANS_MAX)
+        .map(|step| first.wrapping_add(step))
+        .filter(|&seed| Plan::new(seed).suits(words))
+        .take(RUNS_PER_BUG_MAX)
+        .find_map(|seed| {
+            let mut plan = Plan::new(seed);
+            plan.bug = Some(bug);
+            runs_count += 1;
+            let finding = run_or_exit(&plan, seed).finding?;
+            let is_sound = run_or_exit(&Plan::new(seed), seed).finding.is_none();
+            is_sound.then_some((seed, finding))
+        });
+    let cost = format!("{runs_count} runs, {} s", (cpu_time() - began).as_secs());
+    match &found {
+        Some((seed, finding)) => println!("{bug:?}: found by seed {seed} ({cost}): {finding}"),
+        None => println!("{bug:?}: not found from seed {first} on ({cost})"),
     }
-    println!("{bug:?}: not found from seed {first} on");
-    false
+    found.is_some()
 }
 
 /// An endless loop within one turn stops the virtual clock, so only another thread can report it.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::thread;
 
-use fulmar_sim::{Bug, Excuse, Plan, run, shrink};
+use fulmar_sim::{BUGS, Bug, Excuse, Plan, run, shrink};
 
 /// `.ci/long seeds` runs more, and checks that no checker is idle.
 const SEEDS_COUNT: u64 = 10;
@@ -83,6 +83,14 @@ fn each_excuse_cites_the_docs() {
                 .contains(words),
             "{page} does not allow {excuse:?}"
         );
+    }
+}
+
+#[test]
+fn some_plan_suits_each_planted_bug() {
+    for (bug, words) in BUGS {
+        let has_plan = (1..200_000).any(|seed| Plan::new(seed).suits(words));
+        assert!(has_plan, "no plan has the words of {bug:?}: {words:?}");
     }
 }
 

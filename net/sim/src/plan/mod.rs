@@ -1,5 +1,6 @@
 //! What a run consists of. A seed yields a plan, and the plan alone decides the run.
 
+mod bugs;
 mod crowd;
 mod faults;
 mod shrink;
@@ -12,61 +13,13 @@ use fulmar_engine::Eviction;
 use fulmar_node::{Dispatch, Minority, Port};
 use fulmar_shard::Bug;
 
+pub use self::bugs::BUGS;
 pub(crate) use self::crowd::CROWD_PER_CORE;
 pub(crate) use self::faults::{Fault, FaultKind};
 pub use self::shrink::shrink;
 use crate::checkers::invalidations::CACHED_COUNT;
 use crate::clients::{Role, Workload};
 use fulmar_cluster::coordinator::timing::LOADING_WAIT_MS;
-
-/// The bugs that this simulator must find. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
-pub const BUGS: [(Bug, &str); 42] = [
-    (Bug::ReleasesBeforeLongValues, "Transfers"),
-    (Bug::WritesIntoOpenCut, "Transfers"),
-    (Bug::WaitsForQuorumForEver, ""),
-    (Bug::WaitsAddUp, ""),
-    (Bug::ForwardsClusterWrites, "KeysByMap"),
-    (Bug::ExecutesLateCommands, "delivers_late: true"),
-    (Bug::RepeatsAtNewOwner, "is_upgraded: true"),
-    (Bug::IgnoresReceipts, "Reset"),
-    (Bug::RepeatsRefusedWrites, "Refuse"),
-    (Bug::OvertakesDetour, "Cut"),
-    (Bug::OvertakesDeferred, ""),
-    (Bug::HidesPartialWrites, ""),
-    (Bug::PublishOvertakes, "Publisher"),
-    (Bug::ForwardsDigestOnly, ""),
-    (Bug::RefusesWatch, "LongScripts"),
-    (Bug::IgnoresCachingInMulti, "Caching"),
-    (Bug::BusyNodeFallsSilent, ""),
-    (Bug::GivesUpOnBusyNode, "CoreStall"),
-    (Bug::WritesAfterRefusedRead, ""),
-    (Bug::SkipsUndo, "Batches"),
-    (Bug::EvictsForLongReply, "Batches"),
-    (Bug::RefusesDrainWhenFull, "Filler"),
-    (Bug::TrimsByCountOnly, ""),
-    (Bug::RewritesSlidingKeys, "SlidingTtl"),
-    (Bug::DropsProtectedKeys, "is_cluster: false"),
-    (Bug::OverwritesRefusedSnapshot, "snapshot_ms: Some"),
-    (Bug::ForgetsClusterStop, "is_damaged: true"),
-    (Bug::ReportsFalseLoss, ""),
-    (Bug::HidesLackOfRoom, "Filler"),
-    (Bug::IgnoresMinimums, "Filler"),
-    (Bug::ForgetsInvalidations, "Partition"),
-    (Bug::ForgetsAges, "eviction: Lru, tenant_policy: None"),
-    (Bug::IgnoresLeaseHolders, "HotWriter"),
-    (Bug::CopyOvertakes, "HotWriter"),
-    (Bug::ShowsUnconfirmed, "Confirmed"),
-    (Bug::ConfirmsInBranch, "Confirmed"),
-    (Bug::ConfirmsWhenDeposed, "Confirmed"),
-    (Bug::IgnoresMissingCopies, "Confirmed"),
-    (Bug::ReservesNoShards, "Crowd"),
-    (Bug::IgnoresIntents, "Crowd"),
-    (Bug::IgnoresLateCopies, "loads_after_crash: true"),
-    (
-        Bug::LeadsWithoutData,
-        "layout: Whole, changes_layout: false, minority: Serve",
-    ),
-];
 
 /// `--drain-timeout` and `--max-replica-lag-ms`.
 pub(crate) const DRAIN_MS_MAX: u64 = 10_000;
@@ -458,7 +411,7 @@ pub(crate) fn pick<T: Clone>(rng: &mut Rng, choices: &[T]) -> T {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{:?}", self.setup)?;
+        writeln!(f, "{} nodes: {:?}", self.setup.cores.len(), self.setup)?;
         let mut workloads: Vec<_> = self.clients.iter().map(|client| client.workload).collect();
         workloads.dedup_by(|one, _| matches!(one, Workload::Crowd { .. }));
         write!(f, "clients for {} ms: {workloads:?}", self.duration_ms)?;
