@@ -114,12 +114,12 @@ pub(super) const STORED_BYTES: f64 = 5.0;
 /// Per-entry overhead in a batch between nodes: `ENTRY_OVERHEAD_BYTES`, an estimate.
 pub(super) const ENTRY_BYTES: f64 = 24.0;
 
-/// A heartbeat's datagram with Ethernet, IPv4 and UDP: 84 B of message, 25 B of kind, cluster and code.
-pub(super) const HEARTBEAT_BYTES: f64 = 84.0 + 25.0 + 42.0;
+/// A heartbeat's datagram with Ethernet, IPv4 and UDP: 88 B of message, 25 B of kind, cluster and code. Each member adds 1 B.
+pub(super) const HEARTBEAT_BYTES: f64 = 88.0 + 25.0 + 42.0;
 /// The heartbeat rate to each other member, in clusters of up to `DIRECT_MEMBERS_MAX` members.
 pub(super) const HEARTBEATS_PER_SECOND: f64 = 5.0;
 pub(super) const DIRECT_MEMBERS_MAX: u64 = 10;
-/// A node's total heartbeat rate in larger clusters. Each heartbeat is then longer by 4 B plus 1 B per member.
+/// A node's total heartbeat rate in larger clusters.
 pub(super) const RELAYED_HEARTBEATS_PER_SECOND: f64 = 40.0;
 /// The upper bound on gossip: messages to 3 nodes every 200 ms while there are updates, probes, and member list
 /// requests to 2 nodes every 2 s, all in maximum-size datagrams. `net/cluster/src/membership/config.rs`.

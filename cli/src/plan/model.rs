@@ -218,11 +218,12 @@ impl Load {
         // No shard can outgrow its arena, however much memory the node has.
         let core_share = self.core_ranges(copies.1) * range_bytes / m::SHARD_BYTES_MAX as f64;
         let (client_bits, replication_bits) = self.bits(nodes, primaries.1);
-        let heartbeats = if nodes <= m::DIRECT_MEMBERS_MAX {
-            (nodes - 1) as f64 * m::HEARTBEATS_PER_SECOND * m::HEARTBEAT_BYTES
+        let heartbeats_per_second = if nodes <= m::DIRECT_MEMBERS_MAX {
+            (nodes - 1) as f64 * m::HEARTBEATS_PER_SECOND
         } else {
-            m::RELAYED_HEARTBEATS_PER_SECOND * (m::HEARTBEAT_BYTES + 4.0 + nodes as f64)
+            m::RELAYED_HEARTBEATS_PER_SECOND
         };
+        let heartbeats = heartbeats_per_second * (m::HEARTBEAT_BYTES + nodes as f64);
         let gossip = if nodes > 1 {
             m::GOSSIP_PER_SECOND * m::GOSSIP_BYTES
         } else {

@@ -255,6 +255,48 @@ def one_broken_pair(context):
         cluster.verify()
 
 
+def epoch_of(node):
+    """The epoch that `node` acts on."""
+    return int(node.cluster_info()["cluster_current_epoch"])
+
+
+def with_a_broken_pair(context, **flags):
+    """Cuts each pair of three nodes in turn, for longer than a seal lasts."""
+    network = Network()
+    with Cluster(context, 3, network=network, replicas=2, **flags) as cluster:
+        keys = {owner: keys_of(cluster, [owner], 1, b"key")[0] for owner in cluster.owners()}
+        for pair in itertools.combinations(cluster.nodes, 2):
+            cluster.wait_still(pair[0])
+            epoch = epoch_of(pair[0])
+            network.partition(*([node.index] for node in pair))
+            end, longest = time.monotonic() + 4, 0
+            while time.monotonic() < end:
+                for node, key in itertools.product(pair, keys.values()):
+                    began = time.monotonic()
+                    replies = tell_all(node, [("SET", key, began), ("WAIT", 2, 4_000)])
+                    require(replies == [b"OK", 2], f"{pair} are apart: {replies} from {node}")
+                    longest = max(longest, time.monotonic() - began)
+                time.sleep(0.05)
+            decisions = epoch_of(pair[0]) - epoch
+            context.note(f"{pair} apart: {decisions} decisions, WAIT took up to {longest:.2f} s")
+            require(decisions == 0, f"{decisions} decisions while {pair} were apart; WAIT took up to {longest:.2f} s")
+            network.heal()
+            wait_until(lambda: not any(map(detours_of, cluster.nodes)), 10, "all are reached directly again")
+        cluster.verify()
+
+
+@check(timeout=90, shards=(1,), only="fulmar")
+def a_broken_pair_of_three(context):
+    """Neither accuses the other, since the third vouches for both. So replication between them goes on."""
+    with_a_broken_pair(context)
+
+
+@check(timeout=90, shards=(1,), only="fulmar")
+def a_broken_pair_of_three_in_whole(context):
+    """The same with a sole primary."""
+    with_a_broken_pair(context, layout="whole")
+
+
 @check(timeout=90, shards=(1,), only="fulmar")
 def a_slow_transfer_does_not_time_out(context):
     """The command, and then the reply, takes 4 s to cross the network: longer than a silent node is waited for."""

@@ -105,13 +105,15 @@ impl Coordinator {
         self.config.minority == Minority::Serve || self.now < self.branches.allowed_until
     }
 
-    /// Whether this node is in the minority, and is to serve.
+    /// Whether this node is in the minority, and is to serve. If a member vouches for a quorum, that quorum
+    /// is about to remove this node, and would discard the branch's writes.
     fn is_cut_off(&self, topology: &Topology) -> bool {
+        let lives = |id| self.is_presumed_alive(id) || self.liveness.is_vouched_for(id, self.now);
         self.may_branch()
             && self.is_voter()
             && self.is_quorum_lost(self.now)
             && !self.is_behind()
-            && !topology.is_quorum(|id| self.is_presumed_alive(id))
+            && !topology.is_quorum(lives)
     }
 
     /// A node that has restarted has only old data, so it first waits for the others, and leaves the branch to

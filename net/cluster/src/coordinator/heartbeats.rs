@@ -1,8 +1,9 @@
 //! To whom heartbeats are sent, and what they contain.
 //!
+//! Each heartbeat relays what its sender knows of all members.
 //! In a small cluster each member sends heartbeats to all. In a larger one it sends four heartbeats in 100
-//! ms, in turn to the members that are 1, 3, 9 ... places from it in seniority. Each heartbeat relays what
-//! its sender knows of all members. So a sign of life reaches all of 250 members in 0.4 s, and the number of
+//! ms, in turn to the members that are 1, 3, 9 ... places from it in seniority.
+//! So a sign of life reaches all of 250 members in 0.4 s, and the number of
 //! heartbeats that a node sends does not grow with the cluster.
 
 use std::collections::BTreeSet;
@@ -11,9 +12,9 @@ use std::iter::successors;
 use super::timing::{HEARTBEAT_MS, RELAYED_COUNT, RELAYED_HEARTBEAT_MS, REPORT_FANOUT};
 use super::{Coordinator, Event};
 use crate::message::{Envelope, HEARTBEAT_BYTES_MAX, Heartbeat, Message};
-use crate::{NodeId, Time, Topology};
+use crate::{FormatLevel, NodeId, Time, Topology};
 
-/// The members that `me` sends heartbeats to where signs of life are relayed. Neighbours are mutual. For a
+/// The members that `me` sends heartbeats to in a large cluster. Neighbours are mutual. For a
 /// node that is no member, all members are neighbours.
 fn neighbours(topology: &Topology, me: NodeId) -> Vec<NodeId> {
     let members = topology.members();
@@ -148,7 +149,9 @@ impl Coordinator {
     }
 
     fn put_heartbeat(&mut self, to: NodeId, is_asking: bool, has_quorum: bool) {
-        let topology = self.decided.as_ref().filter(|one| self.is_large(one));
+        let takes_vouching = (self.liveness.get(to))
+            .is_some_and(|contact| contact.format_level >= FormatLevel::VOUCHING.number());
+        let topology = (self.decided.as_ref()).filter(|one| takes_vouching || self.is_large(one));
         let relayed = topology.and_then(|topology| {
             let branch = self.branch.as_ref().and_then(|branch| branch.branch());
             let own = (self.me, has_quorum);
@@ -184,14 +187,16 @@ impl Coordinator {
             && heartbeat.echo > 0
             && envelope.epoch == topology.epoch()
         {
-            let sent = Time(heartbeat.echo).plus_ms(relayed.echo_ms.into());
-            let place = (&**topology, self.me);
-            self.liveness.handle_relayed(
-                &relayed.signs,
-                sent.min(self.now),
-                envelope.branch,
-                place,
-            );
+            let echo = Time(heartbeat.echo);
+            let sent = echo.plus_ms(relayed.echo_ms.into()).min(self.now);
+            if self.is_large(topology) {
+                let place = (&**topology, self.me);
+                self.liveness
+                    .handle_relayed(&relayed.signs, sent, envelope.branch, place);
+            } else {
+                self.liveness
+                    .handle_vouching(&relayed.signs, (echo, sent), topology);
+            }
         }
         self.note_epoch(from, envelope.epoch);
         let is_member = self

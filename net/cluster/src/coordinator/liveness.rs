@@ -25,6 +25,9 @@ pub(super) struct Contact {
     pub(super) heard: Option<Time>,
     /// It does not count as dead until `SILENT_MS` after this time.
     grace: Time,
+    /// When another member last heard it. That has the same effect, but it is probed all the same, since
+    /// only its own answers count as contact.
+    vouched: Time,
     /// When it was last probed because it was quiet.
     probed_at: Time,
     /// Its newest nonce, and when that came.
@@ -71,8 +74,13 @@ impl Liveness {
     /// Another member heard a node at that time, so it does not count as dead until `SILENT_MS` later.
     pub(super) fn vouch(&mut self, id: NodeId, heard: Time) {
         if let Some(contact) = self.contacts.get_mut(&id) {
-            contact.grace = contact.grace.max(heard);
+            contact.vouched = contact.vouched.max(heard);
         }
+    }
+
+    /// Whether another member heard it lately.
+    pub(super) fn is_vouched_for(&self, id: NodeId, now: Time) -> bool {
+        (self.contacts.get(&id)).is_some_and(|contact| now.ms_since(contact.vouched) <= SILENT_MS)
     }
 
     /// How many ms ago a node was heard that is not silent yet; at most `SILENT_MS`.
@@ -184,18 +192,24 @@ impl Liveness {
 
     /// When it will count as dead if nothing is heard of it.
     pub(super) fn silent_at(&self, id: NodeId, now: Time) -> Time {
+        let vouched = self.contacts.get(&id).map_or(Time(0), |one| one.vouched);
+        let last = self.waited_for_since(id).max(vouched);
+        last.plus_ms(SILENT_MS + self.extra_timeout.ms(now))
+    }
+
+    /// Since when this node has waited for a sign of life from it.
+    fn waited_for_since(&self, id: NodeId) -> Time {
         let contact = self.contacts.get(&id);
         let heard = contact.and_then(|contact| contact.heard);
         let grace = contact.map_or(self.grace, |contact| contact.grace.max(self.grace));
-        let last = grace.max(heard.unwrap_or(grace));
-        last.plus_ms(SILENT_MS + self.extra_timeout.ms(now))
+        grace.max(heard.unwrap_or(grace))
     }
 
     /// When to probe it if nothing is heard of it: while it is quiet, but not silent yet. `None` if it would
     /// be silent by then, or is already.
     fn probe_at(&self, id: NodeId, now: Time) -> Option<Time> {
         let silent_at = self.silent_at(id, now);
-        let quiet_at = Time(silent_at.0.saturating_sub(SILENT_MS - QUIET_MS));
+        let quiet_at = (self.waited_for_since(id)).plus_ms(QUIET_MS + self.extra_timeout.ms(now));
         let probed = self.contacts.get(&id).map_or(Time(0), |one| one.probed_at);
         let at = quiet_at.max(probed.plus_ms(PROBE_MS));
         (at <= silent_at && now <= silent_at).then_some(at)
@@ -386,6 +400,7 @@ mod tests {
         liveness.vouch(NodeId(2), Time(1_300));
         assert!(!liveness.is_silent(NodeId(2), Time(1_300 + SILENT_MS)));
         assert!(liveness.is_silent(NodeId(2), Time(1_301 + SILENT_MS)));
+        assert!(liveness.needs_probe(NodeId(2), Time(1_100 + QUIET_MS)));
         // An earlier sign of life doesn't shorten the wait.
         liveness.vouch(NodeId(2), Time(1_200));
         assert!(!liveness.is_silent(NodeId(2), Time(1_300 + SILENT_MS)));

@@ -1,4 +1,8 @@
-//! Signs of life that other members relay, in a cluster where heartbeats don't go to all.
+//! Signs of life that other members relay.
+//!
+//! Where heartbeats don't go to all, they count like those that this node gets itself. Otherwise they only
+//! vouch for a member that has a quorum, and are not passed on. Any two such members have a node in common,
+//! so a detour connects them.
 //!
 //! A relayed sign counts from when it was given, but from no later than the latest sign of this node that the
 //! relaying sender knew of. So, like an echo, it proves that messages get there and back. The sender's clock
@@ -41,6 +45,22 @@ impl Liveness {
                 contact.epoch = contact.epoch.max(topology.epoch());
                 contact.branch = branch;
                 contact.has_quorum = sign.has_quorum;
+            }
+        }
+    }
+
+    /// The same in a small cluster, for a heartbeat that echoes `echo`. Its sender would refuse to remove the
+    /// members that it hears with a quorum, so this node does not accuse them.
+    pub(super) fn handle_vouching(
+        &mut self,
+        signs: &[Option<Sign>],
+        (echo, sent): (Time, Time),
+        topology: &Topology,
+    ) {
+        for (member, sign) in topology.members().iter().zip(signs) {
+            if let Some(sign) = sign.filter(|sign| sign.has_quorum) {
+                let given_at = Time(sent.0.saturating_sub(sign.ms_ago.into()));
+                self.vouch(member.id, given_at.min(echo));
             }
         }
     }
@@ -127,6 +147,22 @@ mod tests {
             Some(Time(9_700)),
             "three of five, the slowest of them"
         );
+    }
+
+    #[test]
+    fn a_member_with_a_quorum_is_vouched_for_but_not_heard() {
+        let (mut liveness, topology) = started();
+        let without_quorum = sign(0).map(|sign| Sign {
+            has_quorum: false,
+            ..sign
+        });
+        let signs = [None, sign(0), sign(300), without_quorum, None];
+        let now = Time(10_000);
+        liveness.handle_vouching(&signs, (Time(9_900), now), &topology);
+        let silent_at = [2, 3, 4, 5].map(|id| liveness.silent_at(NodeId(id), now).0 - SILENT_MS);
+        assert_eq!(silent_at, [9_900, 9_700, 9_000, 9_000]);
+        assert!(!liveness.is_heard(NodeId(3), now));
+        assert_eq!(liveness.contact(&topology, ME, now), None);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 /// From one heartbeat to the next.
 pub const HEARTBEAT_MS: u64 = 200;
-/// The same where signs of life are relayed, and how many are sent then.
+/// The same in a large cluster, and how many are sent then.
 pub const RELAYED_HEARTBEAT_MS: u64 = 100;
 /// See [`RELAYED_HEARTBEAT_MS`].
 pub const RELAYED_COUNT: usize = 4;

@@ -44,7 +44,7 @@ pub struct Heartbeat {
     pub takes_relayed: bool,
     /// The number of the highest format level that the sender agrees to; 0 from release 0.1.
     pub format_level: u8,
-    /// News that the sender relays, in a cluster in which not every node hears every other.
+    /// News that the sender relays. Up to release 0.3, only large clusters do that.
     pub relayed: Option<Relayed>,
 }
 

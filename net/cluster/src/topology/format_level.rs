@@ -40,6 +40,8 @@ impl FormatLevel {
     pub const BACKUPS: Self = Self::MERGES;
     /// A forwarded pop is sent again if its reply needs more room than was offered.
     pub const REPLY_OFFERS: Self = Self::MERGES;
+    /// Heartbeats vouch for members in a small cluster. Earlier releases would take that for hearing them.
+    pub const VOUCHING: Self = Self::MERGES;
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::MERGES;
 
