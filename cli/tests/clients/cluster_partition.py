@@ -298,6 +298,45 @@ def a_broken_pair_of_three_in_whole(context):
 
 
 @check(timeout=90, shards=(1,), only="fulmar")
+def a_node_that_reaches_one_of_four(context):
+    """It is removed once, and forwards its clients' commands until it reaches a quorum again."""
+    network = Network()
+    with Cluster(context, 5, network=network, rebuild_delay=60) as cluster:
+        *far, near, lone = cluster.nodes
+        keys = [keys_of(cluster, [owner], 1, b"key")[0] for owner in cluster.nodes]
+        write_all(cluster, keys, wait=1)
+        network.partition([lone.index], [node.index for node in far])
+        wait_until(lambda: lone not in cluster.owners(near), 10, f"{lone} is removed", 0.02)
+        time.sleep(1)
+        epoch = epoch_of(near)
+        time.sleep(4)
+        decisions = epoch_of(near) - epoch
+        require(decisions == 0, f"{decisions} decisions after the removal")
+        values = [value_of(key) for key in keys]
+        wait_until(lambda: tell_all(lone, [("GET", key) for key in keys]) == values, 10, f"{lone} forwards")
+        network.heal()
+        cluster.wait_ready()
+        cluster.verify()
+
+
+@check(timeout=90, shards=(1,), only="fulmar")
+def a_removed_node_returns_beside_a_broken_pair(context):
+    """Its own vote counts, so the cluster then survives the death of the node that it can't reach."""
+    network = Network()
+    with Cluster(context, 3, network=network, rebuild_delay=60, layout="whole", minority="refuse", replicas=2) as cluster:
+        senior, middle, junior = cluster.nodes
+        write_all(cluster, [b"key"], wait=2)
+        network.partition([junior.index], [senior.index])
+        junior.pause()
+        wait_until(lambda: int(middle.cluster_info()["cluster_known_nodes"]) == 2, 10, f"{junior} is removed")
+        junior.resume()
+        wait_until(lambda: int(middle.cluster_info()["cluster_known_nodes"]) == 3, 15, f"{junior} is back")
+        wait_until(junior.is_ready, 15, f"{junior} is ready")
+        senior.kill()
+        wait_until(lambda: middle.call("GET", "key") == value_of(b"key"), 10, "the failover")
+
+
+@check(timeout=90, shards=(1,), only="fulmar")
 def a_slow_transfer_does_not_time_out(context):
     """The command, and then the reply, takes 4 s to cross the network: longer than a silent node is waited for."""
     network, element = Network(), bytes(24 << 20)

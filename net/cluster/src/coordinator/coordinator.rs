@@ -506,6 +506,7 @@ impl Coordinator {
             let held = before.ranges().filter(|(_, copies)| copies.is_held_by(me));
             self.requests
                 .note_stale_copies(held.map(|(range, _)| range).collect());
+            self.requests.was_removed = true;
         }
         self.restart.handle_topology(&topology, (me, incarnation));
         self.requests.handle_topology(&topology);

@@ -14,7 +14,7 @@ use crate::{NodeId, Range, Topology};
 pub enum Event {
     /// Send over the stream to this node; if there is none, drop it.
     Send { to: NodeId, envelope: Envelope },
-    /// Send to the join target with this index, a `Hello`. What comes back tells who it is.
+    /// Send to the join target with this index, a `Hello` or `FetchTopology`. What comes back tells who it is.
     Hello {
         /// Index of the address.
         target: u16,

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::timing::{
-    JOINER_MS, JOINERS_MAX, LEAVE_MS, REPEAT_MS, REPORT_FANOUT, RESEND_MS, STEP_DOWN_MS,
+    DIRECT_MEMBERS_MAX, JOINER_MS, JOINERS_MAX, LEAVE_MS, REPEAT_MS, REPORT_FANOUT, RESEND_MS,
+    STEP_DOWN_MS,
 };
 use super::{Coordinator, Event, Start};
 use crate::message::{Completion, Message};
@@ -27,6 +28,10 @@ pub(super) struct Requests {
     own_complete: BTreeMap<Range, Term>,
     /// The ranges of which this process had copies when it was last a member.
     stale_copies: RangeSet,
+    /// This process has been a member, and was removed.
+    pub(super) was_removed: bool,
+    /// It has left out its last greeting, and greets as soon as it may.
+    owes_hello: bool,
     /// Set when this node leaves: the time at which it stops waiting for the others.
     leave_by: Option<Time>,
     /// A member that was to stay has failed while this node was leaving.
@@ -336,9 +341,11 @@ impl Coordinator {
 
     /// Repeats this node's requests until a topology fulfils them.
     pub(super) fn advance_requests(&mut self) {
-        if self.now < self.requests.repeat_at {
+        let may_greet = self.requests.owes_hello && !self.would_be_removed_again();
+        if self.now < self.requests.repeat_at && !may_greet {
             return;
         }
+        self.requests.owes_hello = false;
         self.requests.repeat_at = self.now.plus_ms(REPEAT_MS);
         if self.requests.is_let_go {
             self.say_goodbye();
@@ -432,8 +439,33 @@ impl Coordinator {
         all.into_iter().collect()
     }
 
+    /// Whether this node was removed, and still hears too few members to stay one. Its greeting would reach
+    /// the others by a detour, but its heartbeats don't.
+    fn would_be_removed_again(&self) -> bool {
+        let Some(topology) = self.decided.as_ref().filter(|_| self.requests.was_removed) else {
+            return false;
+        };
+        // In a large cluster, it asks only the most senior members.
+        let asked = self.others().take(DIRECT_MEMBERS_MAX);
+        let hears_enough = topology.is_quorum_beside(1, |id| self.is_heard(id))
+            || 2 * asked.filter(|&id| self.is_heard(id)).count() > DIRECT_MEMBERS_MAX;
+        // Members that have lost their quorum must know of its copies before they decide again.
+        let lacks_quorum =
+            |id| self.is_heard(id) && self.liveness.get(id).is_some_and(|one| !one.has_quorum);
+        !hears_enough && !self.others().any(lacks_quorum)
+    }
+
     fn say_hello(&mut self) {
         if self.requests.is_leaving() {
+            return;
+        }
+        if self.would_be_removed_again() {
+            self.requests.owes_hello = true;
+            for id in self.others().take(DIRECT_MEMBERS_MAX).collect::<Vec<_>>() {
+                self.send_heartbeat(id, true);
+            }
+            // All members that it knows may have been replaced.
+            self.send_join_targets(&Message::FetchTopology);
             return;
         }
         // Earlier releases ignore a greeting with the memory. They would give keys to a node that only votes.
@@ -462,12 +494,16 @@ impl Coordinator {
             let members = self.hello_targets(&topology);
             self.send_others(members, &hello);
         }
+        self.send_join_targets(&hello);
+    }
+
+    fn send_join_targets(&mut self, message: &Message) {
         let targets = match self.config.start {
             Start::Found(_) => 0,
             Start::Join { targets } => targets,
         };
         for target in 0..targets {
-            let envelope = self.envelope(None, hello.clone());
+            let envelope = self.envelope(None, message.clone());
             self.outbox.push(Event::Hello { target, envelope });
         }
     }

@@ -842,12 +842,15 @@ fn a_founder_counts_and_tells_only_nodes_without_a_cluster() {
 }
 
 #[test]
-fn a_node_that_was_removed_tells_what_it_had() {
+fn a_node_that_was_removed_tells_what_it_had_once_it_hears_a_quorum() {
     let mut coordinator = follower(Minority::Serve);
     let removed = topology_of(6, &[1, 3], copies(1, &[3], &[], 4));
     let commit = Message::TopologyIs(Arc::new(removed));
     coordinator.handle_message(START, envelope(1, commit));
     coordinator.handle_timeout(START.plus_ms(1));
+    assert!(sent(&events(&mut coordinator)).is_empty());
+    // It would be two of three with the junior.
+    hear(&mut coordinator, 3, START.plus_ms(2), START);
     let all: RangeSet = Range::all().collect();
     let mut messages = sent(&events(&mut coordinator)).into_iter();
     assert!(

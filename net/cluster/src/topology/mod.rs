@@ -309,12 +309,22 @@ impl Topology {
     /// Whether the members among `nodes` are a quorum: more than half of all, or half of them and
     /// the most senior is among them. Any two quorums of one topology share a member.
     pub fn is_quorum(&self, nodes: impl Fn(NodeId) -> bool) -> bool {
-        let count = self
-            .members
-            .iter()
-            .filter(|member| nodes(member.id))
-            .count();
-        let all = self.members.len();
+        self.is_quorum_beside(0, nodes)
+    }
+
+    /// The same if so many nodes joined, and all of them were among `nodes`.
+    pub(crate) fn is_quorum_beside(
+        &self,
+        joiners_count: usize,
+        nodes: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let count = joiners_count
+            + self
+                .members
+                .iter()
+                .filter(|member| nodes(member.id))
+                .count();
+        let all = joiners_count + self.members.len();
         count * 2 > all || (count * 2 == all && nodes(self.members[0].id))
     }
 }
