@@ -247,7 +247,10 @@ impl Timeline {
         let stepping_down = (0..MACHINES_MAX)
             .filter(|&machine| self.setup.is_memory_full && self.steps_down[machine])
             .fold(0, |bits, machine| bits | 1 << machine);
-        require(gone & !(silenced | changed | stepping_down) == 0, || {
+        let is_bridged =
+            (self.periods.last()).is_some_and(|period| period.is_one_cut(self.members() | gone));
+        let unreached = if is_bridged { 0 } else { silenced };
+        require(gone & !(unreached | changed | stepping_down) == 0, || {
             format!("the living nodes {gone:#b} were removed")
         })?;
         require(!is_branch || silenced != 0, || {

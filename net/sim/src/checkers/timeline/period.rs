@@ -79,12 +79,14 @@ impl Period {
         }
     }
 
+    /// Whether its only fault is one cut, so that either end has a quorum with the other `members`.
+    pub(super) fn is_one_cut(&self, members: u16) -> bool {
+        matches!(self.faults[..], [FaultKind::Cut { .. }]) && members.count_ones() >= 3
+    }
+
     pub(super) fn check_quorum(&mut self, members: u16) {
-        // Either end of one cut has a quorum with the others.
-        let is_one_cut =
-            matches!(self.faults[..], [FaultKind::Cut { .. }]) && members.count_ones() >= 3;
         if self.silenced != 0
-            && !is_one_cut
+            && !self.is_one_cut(members)
             && 2 * (self.silenced & members).count_ones() >= members.count_ones()
         {
             self.silenced = u16::MAX;
