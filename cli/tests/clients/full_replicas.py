@@ -1,6 +1,7 @@
 """A replica that is full and may evict nothing keeps what it has confirmed, and catches up when there is room."""
 
 import contextlib
+import itertools
 import random
 import sys
 
@@ -34,7 +35,11 @@ def string(key):
     return "SET", key, random.randbytes(236)
 
 
-def require_keys_after(context, layout, write, change):
+def count_keys(link, keys):
+    return sum(link.ok("EXISTS", *some) for some in batches(keys))
+
+
+def require_keys_after(context, layout, write, change, count=count_keys):
     """Fills a primary, changes all its keys, and kills it. Each key must then still exist."""
     with Cluster(context, 3, layout=layout, **FULL) as cluster:
         # One hash tag, so that one replica has all keys.
@@ -50,7 +55,7 @@ def require_keys_after(context, layout, write, change):
         primary.kill()
         with cluster.live()[0].connect(30) as link:
             wait_until(lambda: not is_error(link.call("DEL", keys[0] + "-")), 30, "the failover")
-            lost = len(keys) - sum(link.ok("EXISTS", *some) for some in batches(keys))
+            lost = len(keys) - count(link, keys)
         require(lost == 0, f"{lost} of {len(keys)} keys are lost")
 
 
@@ -64,6 +69,17 @@ def keys_that_get_a_ttl_survive(context):
 def small_collections_that_get_a_ttl_survive(context):
     require_keys_after(context, "spread", lambda key: ("RPUSH", key, *(random.randbytes(56) for _ in range(4))),
                        lambda key: ("EXPIRE", key, 900))
+
+
+@check(**ONCE)
+def jobs_that_scripts_move_survive_in_whole(context):
+    """The producers' scripts take half of the primary's reserve, and the workers' scripts some more."""
+    push = "return redis.call('RPUSH', 'waiting', ARGV[1])"
+    move = "local job = redis.call('LPOP', 'waiting') if job then redis.call('HSET', 'active', ARGV[1], job) end"
+    numbers = itertools.count()
+    require_keys_after(context, "whole", lambda _: ("EVAL", push, 1, "waiting", random.randbytes(500)),
+                       lambda _: ("EVAL", move, 2, "waiting", "active", f"job:{next(numbers):06}"),
+                       lambda link, _: link.ok("LLEN", "waiting") + link.ok("HLEN", "active"))
 
 
 @contextlib.contextmanager

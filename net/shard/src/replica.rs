@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 pub(crate) use self::held_writes::UNLOGGED;
 use crate::memory::HeldChanges;
-use crate::{Budget, Cause, Change, Charge, Effect, Now, Shard};
+use crate::{Budget, Cause, Change, Charge, Claim, Effect, Now, Shard, Writes};
 
 pub(crate) use held_writes::HeldWrites;
 use names::Names;
@@ -54,6 +54,8 @@ pub(crate) struct Replica {
     pub(crate) labels: Labels,
     /// Those that it had before its late copies got their present primary.
     pub(crate) former_labels: Labels,
+    /// The memory limit of the primary of all keys, if that is another node.
+    pub(crate) sole_primary_mib: Option<u32>,
     merge_charge: Option<Charge>,
     /// That charge, when the node last had room.
     granted_merge_bytes: usize,
@@ -217,6 +219,22 @@ impl Replica {
 }
 
 impl Shard {
+    /// Lets it use the reserve for replicated writes, as their primary may have.
+    ///
+    /// Half of the reserve is left to the node's own workers, and to compression if that is behind. A replica of all keys has
+    /// no workers. If it is as large as its primary, a failover leaves them what they had there.
+    pub fn claim_for_replica(&mut self, now: Now) -> Option<Claim> {
+        let budget = self.budget.as_ref().filter(|one| one.is_full())?.clone();
+        let primary_mib = self.replica.as_ref()?.sole_primary_mib;
+        let is_as_large = primary_mib.is_some_and(|mib| budget.limit() >> 20 >= mib as usize);
+        let writes = if is_as_large && !self.batch_awaits_room(now) {
+            Writes::Draining
+        } else {
+            Writes::Storing(0)
+        };
+        budget.claim(writes, self)
+    }
+
     /// Starts to replicate this shard. `hasher` is that of its engine.
     pub fn start_replication(&mut self, replication: Replication, hasher: KeyHasher) {
         self.cache.set_reserved_bytes(replication.log_bytes_max());
@@ -226,6 +244,7 @@ impl Shard {
             hasher,
             labels: Labels::default(),
             former_labels: Labels::default(),
+            sole_primary_mib: None,
             merge_charge: None,
             granted_merge_bytes: 0,
             hints: Hints::default(),

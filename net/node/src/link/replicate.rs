@@ -8,7 +8,6 @@ use fulmar_cluster::replication::{
 use fulmar_cluster::replication::{Coverage, Entry, Verdict, decode_entry};
 use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::node::{Encoder, PayloadEncoder, Purpose};
-use fulmar_shard::Writes;
 use fulmar_shard::{Now, Shard, ShardStore};
 
 use super::links::LINK_BYTES_MAX;
@@ -197,13 +196,7 @@ fn apply_with<R>(
     now: Now,
     apply: impl FnOnce(&mut Replication, &mut ShardStore<'_>) -> R,
 ) -> Option<R> {
-    // The primary has had its reserve for these writes.
-    let budget = shard
-        .budget
-        .as_ref()
-        .filter(|budget| budget.is_full())
-        .cloned();
-    let _claim = budget.map(|budget| budget.claim(Writes::Storing(0), shard));
+    let _claim = shard.claim_for_replica(now);
     shard.replicate(now, apply)
 }
 

@@ -370,6 +370,11 @@ impl Shard {
         self.replicate(now, |replication, store| {
             replication.handle_topology(topology, store);
         });
+        if let Some(replica) = &mut self.replica {
+            let is_other = !replica.replication.is_sole_primary();
+            let primary = topology.sole_primary().filter(|_| is_other);
+            replica.sole_primary_mib = primary.and_then(|id| topology.member(id)?.memory_mib);
+        }
         self.reopen_databases(was_sole_primary);
         for (range, before) in Range::all().zip(roles) {
             if before != role(self, range) && matches!(before, Role::Primary | Role::Replica) {
