@@ -183,10 +183,8 @@ impl Reader {
                     return true;
                 }
                 process.budget.settle(&mut tokens);
-                // What was in memory before may include the reserve.
-                let _reserve = process
-                    .budget
-                    .claim(Writes::Freeing(0), tokens.shard(index));
+                // What was in memory before may include all of the reserve.
+                let _reserve = process.budget.claim(Writes::Draining, tokens.shard(index));
                 if let Some(early) = early {
                     early.leave_out_hidden(index, &mut records);
                 }
