@@ -109,6 +109,16 @@ def an_edit_that_adds_megabytes_waits_for_the_disk(context):
 
 
 @check(timeout=60, **ONCE)
+def a_long_value_is_swapped_without_copies(context):
+    with flash_flags(max_memory="64MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
+        flood(link, "page", range(3_200))
+        link.ok("SET", "long", value(0, 12 << 20))
+        for lap in range(3):
+            require(link.ok("SET", "long", value(lap + 1, 12 << 20), "GET") == value(lap, 12 << 20), "the old value is wrong")
+        require(link.ok("DBSIZE") == 3_201, f"{link.ok('DBSIZE')} keys are left")
+
+
+@check(timeout=60, **ONCE)
 def the_copy_of_a_forwarded_value_waits_for_the_disk(context):
     with Cluster(context, 2, start=False, replicas=0, max_memory="64MiB", flash_size="512MiB") as cluster:
         for node in cluster.nodes:

@@ -167,14 +167,21 @@ fn get_set(call: &mut Call<'_>) -> Replied {
 
 /// Replies with the old value, and stores the new one if there is an `expiry` for it.
 fn swap(call: &mut Call<'_>, expiry: Option<Expiry>) -> Replied {
+    let replace = |call: &mut Call<'_>| expiry.map_or(Ok(()), |expiry| store(call, 2, expiry));
     let mut entry = call.keys.entry(call.args[1]);
+    if let Some(old) = entry.lease_for(call.reply)? {
+        let replaced = replace(call);
+        match replaced {
+            Ok(()) => call.reply.bulk_leased(old, [&[], &[]]),
+            Err(_) => call.keys.entry(call.args[1]).release(old),
+        }
+        return replaced;
+    }
     // The second copy is the reply.
     let _charge = entry.reserve_copies(2)?;
     let old = entry.read_string(|value| value.to_vec())?;
     call.require_reader_room(old.as_ref().map_or(0, Vec::len))?;
-    if let Some(expiry) = expiry {
-        store(call, 2, expiry)?;
-    }
+    replace(call)?;
     match old {
         Some(old) => call.reply.bulk(&old),
         None => call.reply.null(),

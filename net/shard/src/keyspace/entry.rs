@@ -452,6 +452,25 @@ impl<'s, 'k> Entry<'s, 'k> {
         .map(drop)
     }
 
+    /// Reads a long value for a reply that has to wait for a write. `None`, and nothing is read, if it must be copied instead.
+    pub fn lease_for(&mut self, reply: &dyn ValueSink) -> Result<Option<Leased>, CommandError> {
+        let len = self.peek_string()?.map_or(0, |value| value.len());
+        if len < LEASED_BYTES_MIN || !reply.takes_leases() || !reply.can_deliver(len, 0) {
+            return Ok(None);
+        }
+        let Some(lease) = self.shard.cache.lease(&self.key, self.now.time) else {
+            return Ok(None);
+        };
+        self.read_string(|_| ())?;
+        let shard = self.shard.index();
+        Ok(Some(Leased { shard, lease }))
+    }
+
+    /// Gives up what [`lease_for`](Self::lease_for) has returned.
+    pub fn release(&mut self, leased: Leased) {
+        self.shard.cache.release(leased.lease);
+    }
+
     /// The length of a buffer beyond which no value is copied into it. It is less if many clients have long replies.
     fn copied_bytes_max(&self) -> usize {
         match self
