@@ -130,9 +130,13 @@ impl<B: Backend> Core<'_, B> {
     /// To be called once a tick: checks the links, and closes connections that were silent for too long.
     pub(super) fn tick_nodes(&mut self) {
         let now = self.dispatcher.now();
+        let has_confirmations = self.dispatcher.confirmations.shares.is_some();
         let Some(nodes) = self.dispatcher.nodes_mut() else {
             return;
         };
+        if has_confirmations {
+            nodes.watch_replica_links();
+        }
         let connections = &mut self.connections;
         nodes.note_delivery(|id| connections.get_mut(id)?.delivery());
         for (id, action) in nodes.tick() {

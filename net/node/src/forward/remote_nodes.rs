@@ -296,7 +296,6 @@ impl<'n> RemoteNodes<'n> {
         }
         if !self.links.busy.is_empty() {
             self.busy_at = Some(self.now);
-            self.watch_replica_links();
             let reached = self.links.reached(Purpose::Forward, self.now);
             let slow: Vec<_> = reached.filter(|&(node, _)| self.is_slow(node)).collect();
             self.forwards.wait_for(&slow, self.now);

@@ -62,8 +62,8 @@ impl RemoteNodes<'_> {
         )
     }
 
-    /// Tells all cores if this one is cut off from a replica. Called at each tick while some member is busy.
-    pub(super) fn watch_replica_links(&mut self) {
+    /// Tells all cores if this one is cut off from a replica. Called at each tick if replies may wait for replicas.
+    pub(crate) fn watch_replica_links(&mut self) {
         self.stall_check_at.get_or_insert(self.now);
         if self.links.has_unreachable_replica(self.now) {
             self.shared
