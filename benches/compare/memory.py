@@ -33,9 +33,9 @@ KINDS = (("32 B values", 32, 0, 36.0),
 
 
 def started(subject, memory_mib, options):
-    """A server with this limit, and without snapshots."""
+    """A server with this limit, and without snapshots. Compression would hide the overhead."""
     if subject.kind == "fulmar":
-        return Server.start(options.fulmar, shards=1, cpus="0", max_memory=f"{memory_mib}MiB")
+        return Server.start(options.fulmar, shards=1, cpus="0", max_memory=f"{memory_mib}MiB", compression="off")
     if subject.is_redis:
         return Server.start(peers.binary(subject.kind))
     return start_by_port(subject, peers.binary("memcached"), "0", memory_mib)
