@@ -112,7 +112,8 @@ def main() -> int:
     print("| server | hits | by the hour | items at the end | VmRSS | took |\n|---|---|---|---|---|---|")
     redis = shutil.which("redis-server")
     bar = measured("redis-server, allkeys-lru", {}, redis, options) if redis else 0.0
-    ratios = [measured(f"fulmar, {eviction}, {shards} shards", {"shards": shards, "eviction": eviction},
+    # Compression would hide the difference between the policies.
+    ratios = [measured(f"fulmar, {eviction}, {shards} shards", {"shards": shards, "eviction": eviction, "compression": "off"},
                        options.fulmar, options)
               for eviction, shards in (("lru", 1), ("lru", 2), ("s3-fifo", 2))]
     print("", *(f"- {line}" for line in report.machine(options)), sep="\n")
