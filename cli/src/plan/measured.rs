@@ -35,10 +35,10 @@ pub(super) const LOG_BYTES_MAX: f64 = (1_u64 << 31) as f64;
 /// 13.5. That is 1.3 deviations.
 pub(super) const CORE_DEVIATIONS: f64 = 1.5;
 
-/// Server CPU of one operation in microseconds.
+/// Server CPU of one operation in microseconds, on a 2 GHz Xeon. The tables named below are from a CPU that is about twice as fast.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Cost {
-    /// On the node that has the key, with one shard: about as in docs/reference/performance.md, "CPU per command".
+    /// On the node that has the key, with one shard: docs/reference/performance.md, "CPU per command".
     pub(super) get_us: f64,
     pub(super) set_us: f64,
     /// The additional cost if another core has the shard: docs/internals/benchmarks.md, "Several cores".
