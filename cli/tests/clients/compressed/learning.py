@@ -50,6 +50,17 @@ def old_dictionaries_go_and_hot_keys_are_plain(context):
         wait_until(lambda: frames(link, [("GET", key)] * 500) and link.ok("MEMORY", "USAGE", key) > length, 30, "the hot key is plain")
 
 
+@check(timeout=90, **ONCE)
+def a_rare_pattern_changes_its_dictionary_too(context):
+    """Each lesson draws some of its values, but too few to train with."""
+    rare = range(1, 400, 2)
+    with context.serve(**MEMORY) as server, Connection(server.port) as link:
+        for kind in ("one", "two"):
+            write(link, kind, rare, "rare")
+            write(link, kind, FILLING)
+            wait_until(lambda: sum(link.ok("MEMORY", "USAGE", f"rare:{number}") for number in rare) < 500 * len(rare), 15, f"values of kind {kind} shrink")
+
+
 @check(timeout=120, **ONCE)
 def the_policy_follows_the_traffic(context):
     rng, fresh = random.Random(context.seed), itertools.count(1_000_000)

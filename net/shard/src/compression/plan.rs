@@ -161,10 +161,21 @@ impl Plan {
             }
         }
         let old = self.rest.get(&share).cloned().flatten();
-        let choice = match bytes_of(&rest) {
-            REST_BYTES_MIN.. => judge.choose(share, &rest, old),
-            1.. if old.is_some() => old,
-            _ => plan.codebooks_of(share).next().cloned(),
+        let borrowed = plan.codebooks_of(share).next().cloned();
+        let choice = match (bytes_of(&rest), old, borrowed) {
+            (REST_BYTES_MIN.., old, _) => judge.choose(share, &rest, old),
+            // These are too few to train with, but they tell whether the old one still suits them.
+            (1.., Some(old), Some(borrowed)) => {
+                let [new_bytes, old_bytes] =
+                    [&borrowed, &old].map(|one| stored_bytes(&mut judge.compressor, &rest, one));
+                Some(if beats(new_bytes, old_bytes) {
+                    borrowed
+                } else {
+                    old
+                })
+            }
+            (1.., old, None) => old,
+            (_, _, borrowed) => borrowed,
         };
         plan.rest.extend(choice.map(|choice| (share, Some(choice))));
         plan
@@ -184,15 +195,11 @@ struct Judge<'a> {
 impl Judge<'_> {
     fn choose(&mut self, share: ShareId, samples: &[&[u8]], present: Choice) -> Choice {
         let held_out: Vec<_> = samples.iter().copied().step_by(HELD_OUT_GAP).collect();
-        let mut block = Vec::new();
         let mut measure = |codebook: Arc<Codebook>| {
-            let stored = held_out.iter().map(|sample| {
-                block.clear();
-                self.compressor
-                    .compress(sample, &codebook, Effort::Thorough, &mut block);
-                block.len().min(sample.len())
-            });
-            (stored.sum::<usize>(), codebook)
+            (
+                stored_bytes(&mut self.compressor, &held_out, &codebook),
+                codebook,
+            )
         };
         let mut best = present.map(&mut measure).or_else(|| {
             let codebooks = self.known.iter().filter_map(|dictionary| {
@@ -209,10 +216,7 @@ impl Judge<'_> {
         });
         if self.new_max > 0 {
             let new = measure(Arc::new(Codebook::new(Arc::new(train(samples)))));
-            if best
-                .as_ref()
-                .is_none_or(|(bytes, _)| new.0 < bytes - bytes / IMPROVEMENT_DIVISOR)
-            {
+            if best.as_ref().is_none_or(|&(bytes, _)| beats(new.0, bytes)) {
                 (best, self.new_max) = (Some(new), self.new_max - 1);
             }
         }
@@ -220,6 +224,22 @@ impl Judge<'_> {
         best.filter(|&(bytes, _)| bytes <= plain - plain / SAVING_DIVISOR)
             .map(|(_, codebook)| codebook)
     }
+}
+
+/// What a dictionary leaves of these samples.
+fn stored_bytes(compressor: &mut Compressor, samples: &[&[u8]], codebook: &Codebook) -> usize {
+    let mut block = Vec::new();
+    let stored = samples.iter().map(|sample| {
+        block.clear();
+        compressor.compress(sample, codebook, Effort::Thorough, &mut block);
+        block.len().min(sample.len())
+    });
+    stored.sum()
+}
+
+/// Whether a change of the dictionary is worth it.
+fn beats(new_bytes: usize, old_bytes: usize) -> bool {
+    new_bytes < old_bytes - old_bytes / IMPROVEMENT_DIVISOR
 }
 
 /// Learns from the samples that are not held out.
