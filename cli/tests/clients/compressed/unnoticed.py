@@ -1,5 +1,6 @@
 """No client can tell that a value is compressed."""
 
+import time
 import urllib.request
 
 import random_commands
@@ -16,7 +17,10 @@ MORE = [("DUMP",), ("RENAME", "a"), ("OBJECT", "ENCODING"), ("PFADD", "x"), ("PF
 
 
 def wait_for_keys(link, lengths):
-    wait_until(lambda: all(link.ok("MEMORY", "USAGE", key) < length for key, length in lengths.items()), 30, "these keys are compressed")
+    deadline = time.monotonic() + 30
+    while plain := {key: (used, length) for key, length in lengths.items() if (used := link.ok("MEMORY", "USAGE", key)) >= length}:
+        require(time.monotonic() < deadline, f"not compressed within 30 s, with their memory and length: {plain}")
+        time.sleep(0.01)
 
 
 @check(timeout=120, **ONCE)
@@ -29,6 +33,9 @@ def commands_agree_with_redis(context):
         filler.ok("SELECT", 9)
         for number in range(rounds):
             if number % (rounds // 2) == 0:
+                # If a lesson drew one of the old values, these keys would rightly keep the old dictionary.
+                for side in (link, other):
+                    frames(side, [("DISCARD",), *(one for index in (0, 1, 2, 15) for one in (("SELECT", index), ("DEL", *random_commands.KEYS)))])
                 write(filler, kind := f"kind {number}", FILLING)
                 wait_for_compression(filler)
             lengths = {key: generator.one(LENGTHS) for key in random_commands.KEYS}
