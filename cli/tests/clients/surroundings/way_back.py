@@ -200,9 +200,11 @@ def an_edit_during_a_backup_evicts_nothing(context):
 
 @check(timeout=60, **ONCE)
 def heavy_edits_break_a_backup_off_rather_than_evict(context):
-    with context.serve(max_memory="64MiB") as server, Connection(server.port, 60) as link:
+    """Not over TCP, whose buffers can grow until they hold the whole string before the first edit."""
+    path = f"{tempfile.mkdtemp()}/socket"
+    with context.serve(max_memory="64MiB", unix_socket=path) as server, Connection(server.port, 60) as link:
         (value, count), payload = fill_beside_bitmap(link), b""
-        with subprocess.Popen(["redis-cli", "-p", str(server.port), "--rdb", "-"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as backup:
+        with subprocess.Popen(["redis-cli", "-s", path, "--rdb", "-"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as backup:
             while value[:99] not in payload:
                 payload += backup.stdout.read(1_000_000)
             send_all(link, [("SETRANGE", "bits", len(value) - 64 * number, "x") for number in range(1, 30_000)])
