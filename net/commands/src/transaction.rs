@@ -555,10 +555,13 @@ impl Transaction {
             .iter()
             .map(|queued| queued.spec)
             .filter(|spec| spec.is_write());
-        let has_others = writes.clone().nth(1).is_some();
-        if !{ writes }.any(|spec| {
-            spec.flags.contains(Flags::DENY_OOM) || spec.scope == Scope::Script && has_others
-        }) {
+        // A claim of the transaction would admit it unchecked.
+        if writes.clone().map(|spec| spec.scope).eq([Scope::Script]) {
+            return true;
+        }
+        if !{ writes }
+            .any(|spec| spec.flags.contains(Flags::DENY_OOM) || spec.scope == Scope::Script)
+        {
             let budget = shards.budget().filter(|budget| budget.is_full()).cloned();
             self.claim = budget.and_then(|budget| budget.claim(Writes::Draining, shards));
             return true;

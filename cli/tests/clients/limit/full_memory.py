@@ -65,6 +65,17 @@ def refused_whole_or_run_whole(context):
         require(link.call("SET", "new", "v" * 8_000_000) == b"OK", "a higher limit holds at once")
 
 
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_script_alone_in_a_transaction_leaves_half_of_the_reserve(context):
+    with context.serve(max_memory="16MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        fill(link, 20 << 20)
+        for n in range(3_000):
+            if pipeline(link, [("MULTI",), ("EVAL", LOCK, 2, f"one:{n}", f"two:{n}", "v" * 1_000), ("EXEC",)])[-1] != [1]:
+                break
+        require(used_memory(link) < (16 << 20) - (512 << 10), "the scripts have taken the reserve")
+        require(link.ok("EXISTS", f"one:{n}", f"two:{n}") == 0, "the last one is torn")
+
+
 @check(timeout=60, shards=(4,), dispatch=("borrow",), only="fulmar")
 def swaps_with_empty_databases_stay_within_the_limit(context):
     with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
