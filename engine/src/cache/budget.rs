@@ -137,6 +137,14 @@ impl Cache {
         }
     }
 
+    /// While this is on, only one page is kept free, so that new items get the pages that old ones can take by growing.
+    pub fn shrink_reserve(&mut self, is_on: bool) {
+        if std::mem::replace(&mut self.is_reserve_shrunk, is_on) != is_on {
+            self.slab
+                .keep_reserve(self.reserve_count(self.slab.resident_max()));
+        }
+    }
+
     fn fit_limit(&mut self) {
         self.fit_budget();
         self.slab
@@ -350,6 +358,7 @@ impl Cache {
     /// Pages that are kept free: more where items stay that make no room for the index, nor for themselves.
     pub(super) fn reserve_count(&self, pages_count: usize) -> usize {
         let pages_per_reserved = match self.lists.only_queues() {
+            _ if self.is_reserve_shrunk => return 1,
             Some(Queues::One | Queues::Fifo) => PAGES_PER_RESERVED,
             Some(Queues::Parted) | None => PAGES_PER_RESERVED / 2,
         };

@@ -151,7 +151,14 @@ impl Cache {
     /// A chunk for what takes the place of an item, if need be from the reserve.
     pub(super) fn allocate_in_place(&mut self, bin: Bin) -> Result<Handle, StoreError> {
         let allocated = self.allocate(bin);
-        allocated.or_else(|error| self.slab.allocate_reserved(bin).ok_or(error))
+        allocated.or_else(|error| {
+            // A claim has had the supply's reserve. The last page must stay free, as it does while a snapshot is loaded.
+            let handle = match self.has_claim() {
+                true => self.slab.allocate_ahead(bin),
+                false => self.slab.allocate_reserved(bin),
+            };
+            handle.ok_or(error)
+        })
     }
 
     /// Starts to empty a page of a bin whose items are older than those of `bin`, if there is one. The

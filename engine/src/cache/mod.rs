@@ -128,6 +128,8 @@ pub struct Cache {
     strays_to_pass: usize,
     /// See [`Cache::exceed_maximums`].
     exceeds_maximums: bool,
+    /// See [`Cache::shrink_reserve`].
+    is_reserve_shrunk: bool,
     /// Used only by S3-FIFO.
     ghost: Option<Ghost>,
     /// Lists still to be sorted after a policy change, each with the number of items left at its tail. The last list is
@@ -236,6 +238,7 @@ impl Cache {
             relocation: None,
             strays_to_pass: 0,
             exceeds_maximums: false,
+            is_reserve_shrunk: false,
             unsorted: None,
             wheel: Wheel::new(),
             field_timers: FieldTimers::default(),

@@ -136,7 +136,7 @@ impl Node {
         fulmar_engine::Time(self.process.host.boot_ms())
     }
 
-    /// Whether the node's reserve, or that of the default share, has at most one page left.
+    /// Whether the node's reserve, or that of the default share, has at most one page left for clients.
     pub fn lacks_reserve(&self) -> bool {
         let (budget, default) = (&self.process.budget, fulmar_engine::ShareId::DEFAULT);
         let shares = budget.shares();
@@ -146,6 +146,7 @@ impl Node {
             .saturating_sub(shares.usage().bytes_of(default));
         let of_node = budget
             .reserve_bytes()
+            .saturating_sub(budget.margin_bytes())
             .saturating_add_signed(budget.available());
         of_node.min(of_share) < 2 * fulmar_engine::limits::PAGE_BYTES
     }

@@ -228,7 +228,7 @@ impl Shard {
         let primary_mib = self.replica.as_ref()?.sole_primary_mib;
         let is_as_large = primary_mib.is_some_and(|mib| budget.limit() >> 20 >= mib as usize);
         let writes = if is_as_large && !self.batch_awaits_room(now) {
-            Writes::Draining
+            Writes::Admitted
         } else {
             Writes::Storing(0)
         };

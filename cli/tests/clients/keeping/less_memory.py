@@ -9,7 +9,7 @@ from harness import require, wait_until
 from keeping.data import loaded, send_all
 from keeping.nodes import start_with_snapshots
 from keeping.snapshots import ONCE, crashing
-from memory import used_memory
+from limit.full_memory import fill_with_numbers, use_up_reserve
 from redis_py import equal
 
 COUNT = 80_000
@@ -128,10 +128,10 @@ def a_cluster_says_that_replicas_do_not_fit(context):
 def a_server_that_has_used_its_reserve_restarts_whole(context):
     flags = {"snapshot_dir": tempfile.mkdtemp(), "max_memory": "16MiB", "eviction": "noeviction"}
     with context.serve(**flags) as server, loaded(server.port) as link:
-        count = next(number for number in range(COUNT) if link.call("SET", number, "x" * 900) != b"OK")
-        for number in range(count):
-            link.ok("RENAME", number, f"{number:-<300}")
-            if number % 50 == 0 and used_memory(link) > (16 << 20) - (256 << 10):
-                break
+        count = fill_with_numbers(link)
+    for _ in range(2):
+        with context.serve(**flags) as server, loaded(server.port) as link:
+            equal(link.ok("DBSIZE"), count, "keys")
+            use_up_reserve(link)
     with context.serve(**flags) as server, loaded(server.port) as link:
         equal(link.ok("DBSIZE"), count, "keys")

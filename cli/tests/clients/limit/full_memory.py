@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import os
 import socket
+import tempfile
 
 from checks import check
 from cluster import Cluster
@@ -26,6 +27,20 @@ def fill(link, bytes_count, value="f" * 1_000):
     for batch in range(bytes_count // len(value) // 1_000):
         if pipeline(link, [("SET", f"fill:{batch}:{n}", value) for n in range(1_000)])[-1] != b"OK":
             return
+
+
+def fill_with_numbers(link):
+    """Writes keys from 0 up until all shards refuse them, and returns how many there are. A TTL makes each of them larger."""
+    for first in itertools.count(0, 200):
+        if b"OK" not in pipeline(link, [("SET", n, os.urandom(110)) for n in range(first, first + 200)]):
+            return link.ok("DBSIZE")
+
+
+def use_up_reserve(link):
+    """Gives those keys longer names, and then TTLs, far beyond the first refusal."""
+    for command_of in (lambda key: ("RENAME", key, f"{key:0300}"), lambda key: ("EXPIRE", key, 900)):
+        for first in range(0, 30_000, 200):
+            pipeline(link, [command_of(key) for key in range(first, first + 200)])
 
 
 @check(timeout=120, dispatch=("borrow",), only="fulmar")
@@ -85,6 +100,18 @@ def swaps_with_empty_databases_stay_within_the_limit(context):
             link.ok("SWAPDB", 0, index)
         require(link.ok("DBSIZE") == count, "the keys are not back")
         wait_until(lambda: used_memory(link) <= 32 << 20, 2, "the memory is within the limit")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_swap_stays_within_the_limit_when_the_reserve_is_used_up(context):
+    with context.serve(max_memory="16MiB", eviction="noeviction", snapshot_dir=tempfile.mkdtemp()) as server:
+        with Connection(server.port) as link:
+            fill_with_numbers(link)
+            use_up_reserve(link)
+        with Connection(server.port) as link:
+            link.ok("SWAPDB", 0, 1)
+            link.ok("DEBUG", "SLEEP", 0.2)
+            wait_until(lambda: used_memory(link) <= 16 << 20, 3, "the memory is within the limit")
 
 
 @check(timeout=60, shards=(4,), dispatch=("borrow",), only="fulmar")

@@ -352,7 +352,7 @@ impl IntentOwner for Split {
                 .is_empty()
         {
             let budget = self.claim.as_ref().and_then(|_| shard.budget.clone());
-            let _reserve = budget.map(|budget| budget.claim(Writes::Draining, shard));
+            let _reserve = budget.map(|budget| budget.claim(Writes::Admitted, shard));
             shard.begin_command(now);
             // It can't start again as a long command.
             let pace = std::mem::replace(&mut shard.pace, Pace::AtOnce);

@@ -26,6 +26,8 @@ struct Claimed {
     /// The shards whose credit it has raised, from what to what. Such claims end in the reverse order of their making.
     credits: Vec<(usize, Range<usize>)>,
     places: Vec<usize>,
+    /// Its writes may use the margin of the reserve.
+    is_admitted: bool,
     /// The bytes count towards each of these.
     shares: ShareSet,
 }
@@ -46,10 +48,10 @@ impl Budget {
         bytes + pages_counts.iter().sum::<usize>() * PAGE_BYTES
     }
 
-    /// A claim that always succeeds, on the reserve and on the whole pages among `bytes` beyond the limit.
+    /// A claim that always succeeds, on the reserve without its margin, and on the whole pages among `bytes` beyond the limit.
     pub(super) fn overdraw(self: &Arc<Self>, bytes: usize, held: &mut dyn Held) -> Claim {
         let credit = bytes - bytes % PAGE_BYTES;
-        let mut claim = self.new_claim(0, ShareSet::EMPTY, self.places_of(held));
+        let mut claim = self.new_claim(0, ShareSet::EMPTY, false, held);
         if let Some(claimed) = claim.0.as_mut().filter(|_| credit > 0) {
             for &place in &claimed.places {
                 let before = self.credits[place].fetch_add(credit, Relaxed);
@@ -57,6 +59,11 @@ impl Budget {
             }
         }
         claim
+    }
+
+    /// A claim that always succeeds, on all of the reserve.
+    pub(super) fn claim_all(self: &Arc<Self>, held: &mut dyn Held) -> Claim {
+        self.new_claim(0, ShareSet::EMPTY, true, held)
     }
 
     /// False if the shard has less credit. The bytes count as claimed, and leave the free memory when the claim ends
@@ -79,7 +86,7 @@ impl Budget {
         held: &mut dyn Held,
     ) -> Option<Claim> {
         let (bytes, quarters) = writes.needs()?;
-        let claim = self.new_claim(bytes, shares, self.places_of(held));
+        let claim = self.new_claim(bytes, shares, true, held);
         if !self.make_room_in(shares, writes, 0, held) {
             return None;
         }
@@ -96,34 +103,43 @@ impl Budget {
         places.peek().is_some() && places.all(|place| self.claims[place].load(Relaxed) > 0)
     }
 
-    fn places_of(&self, held: &mut dyn Held) -> Vec<usize> {
-        (0..self.shards_count())
-            .filter(|&place| held.engine(place).is_some())
-            .collect()
-    }
-
-    fn new_claim(self: &Arc<Self>, bytes: usize, shares: ShareSet, places: Vec<usize>) -> Claim {
+    fn new_claim(
+        self: &Arc<Self>,
+        bytes: usize,
+        shares: ShareSet,
+        is_admitted: bool,
+        held: &mut dyn Held,
+    ) -> Claim {
         self.division.add_claimed(shares, bytes.cast_signed());
         self.claimed.fetch_add(bytes, Relaxed);
-        for &place in &places {
-            self.claims[place].fetch_add(1, Relaxed);
-        }
         let budget = Arc::clone(self);
-        Claim(Some(Claimed {
+        let mut claim = Claim(Some(Claimed {
             budget,
             bytes,
             credits: Vec::new(),
-            places,
+            places: Vec::new(),
+            is_admitted,
             shares,
-        }))
+        }));
+        (0..self.shards_count())
+            .filter(|&place| held.engine(place).is_some())
+            .for_each(|place| claim.include(place));
+        claim
     }
 }
 
 impl Claim {
     /// Lets it cover a shard that was not held when it was made.
     pub fn include(&mut self, place: usize) {
-        if let Some(Claimed { budget, places, .. }) = &mut self.0 {
+        if let Some(Claimed {
+            budget,
+            places,
+            is_admitted,
+            ..
+        }) = &mut self.0
+        {
             budget.claims[place].fetch_add(1, Relaxed);
+            budget.admitted_claims[place].fetch_add(usize::from(*is_admitted), Relaxed);
             places.push(place);
         }
     }
@@ -154,6 +170,7 @@ impl Drop for Claim {
             bytes,
             credits,
             places,
+            is_admitted,
             shares,
         }) = &self.0
         {
@@ -167,6 +184,7 @@ impl Drop for Claim {
             budget.division.add_claimed(*shares, -bytes.cast_signed());
             for &place in places {
                 budget.claims[place].fetch_sub(1, Relaxed);
+                budget.admitted_claims[place].fetch_sub(usize::from(*is_admitted), Relaxed);
             }
         }
     }

@@ -101,6 +101,8 @@ pub struct Budget {
     claimed: AtomicUsize,
     /// For each shard, the claims that include it.
     claims: Box<[AtomicUsize]>,
+    /// Those of them whose writes were admitted, and so may use the margin.
+    admitted_claims: Box<[AtomicUsize]>,
     /// What each shard may still take beyond the limit. It is not in `free`, where other claims could take it.
     credits: Box<[AtomicUsize]>,
     engines: OnceLock<Weak<dyn Engines>>,
@@ -138,6 +140,7 @@ impl Budget {
             unused: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             evictable: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             claims: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
+            admitted_claims: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             credits: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             engines: OnceLock::new(),
         })

@@ -41,7 +41,10 @@ const PART_COPIES: usize = 4;
 /// The reserve is this fraction of the limit, within these bounds.
 const RESERVE_DIVISOR: usize = 32;
 const RESERVE_BYTES: (usize, usize) = (2 << 20, 64 << 20);
-/// That of a share is this fraction of its maximum, within the same bounds.
+/// This fraction of it is kept from [`Writes::Draining`], and at least what SWAPDB can take without asking.
+const MARGIN_DIVISOR: usize = 8;
+const MARGIN_BYTES_MIN: usize = 2 * PAGE_BYTES;
+/// The reserve of a share is this fraction of its maximum, within the same bounds.
 const SHARE_RESERVE_DIVISOR: usize = 16;
 /// With less free memory, a connection's next commands may use it up.
 pub(super) const FULL_BYTES: isize = 2 << 20;
@@ -103,8 +106,11 @@ pub enum Writes {
     Storing(usize),
     /// They free memory before they store this many bytes, and get a quarter of the reserve.
     Freeing(usize),
-    /// They only free memory, and get what is left of the reserve. They are never refused.
+    /// Redis allows them on a full server. They get the reserve but for its [margin](Budget::margin_bytes), and are never refused.
     Draining,
+    /// They were admitted before: by a primary, before a restart, or together with others. They get all of the reserve, and are
+    /// never refused.
+    Admitted,
     /// They move a value, whose old place is freed at once. They get the whole pages among this many bytes beyond the limit, and
     /// are never refused.
     Moving(usize),
@@ -116,7 +122,7 @@ impl Writes {
         match self {
             Self::Storing(bytes) => Some((bytes, 2)),
             Self::Freeing(bytes) => Some((bytes, 3)),
-            Self::Draining | Self::Moving(_) => None,
+            Self::Draining | Self::Admitted | Self::Moving(_) => None,
         }
     }
 }
@@ -612,6 +618,7 @@ impl Budget {
         match writes {
             Writes::Moving(bytes) => Some(self.overdraw(bytes, held)),
             Writes::Draining => Some(self.overdraw(0, held)),
+            Writes::Admitted => Some(self.claim_all(held)),
             // The second is so within a transaction or a script.
             _ if !self.needs_claims() || self.is_claimed(held) => Some(Claim::default()),
             _ => self.try_claim(shares, writes, held),
@@ -647,9 +654,10 @@ impl Budget {
             || !self.is_claimed(held) && !self.admits(Writes::Storing(0), shares, held)
     }
 
-    /// Whether the items alone take more than the limit, and can give nothing back now.
+    /// Whether the items alone reach into the margin, and can give nothing back now.
     pub(crate) fn is_exceeded(&self, held: &mut dyn Held) -> bool {
-        let least = self.reserve_bytes() + self.passing_bytes() + self.claimed.load(Relaxed);
+        let usable_bytes = self.reserve_bytes() - self.margin_bytes();
+        let least = usable_bytes + self.passing_bytes() + self.claimed.load(Relaxed);
         self.needs_claims()
             && (self.make_room(-least.cast_signed(), PAGES_PER_STEP, held))
                 .is_err_and(|shortage| shortage != Shortage::Shrinking)
@@ -662,6 +670,20 @@ impl Budget {
         } else {
             0
         }
+    }
+
+    /// The last part of the reserve, which only admitted writes get. The same keys never take quite the same memory at a
+    /// replica or after a restart.
+    pub fn margin_bytes(&self) -> usize {
+        let bytes = self.reserve_bytes();
+        (bytes / MARGIN_DIVISOR)
+            .max(MARGIN_BYTES_MIN)
+            .min(bytes / 4)
+    }
+
+    /// Whether the items take more than half of the reserve.
+    pub(crate) fn is_deep_in_reserve(&self) -> bool {
+        self.available() < -(self.reserve_bytes() / 2 + self.passing_bytes()).cast_signed()
     }
 
     /// The buffers that must not decide whether a write fails, since they come and go.

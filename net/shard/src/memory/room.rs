@@ -309,8 +309,10 @@ impl Supply for ShardSupply {
         if budget.take_credit(self.place, bytes) {
             return bytes;
         }
+        let is_admitted = budget.admitted_claims[self.place].load(Relaxed) > 0;
         let floor = match need {
-            _ if need == Need::Minimum || self.has_claim() => 0,
+            _ if need == Need::Minimum || is_admitted => 0,
+            _ if self.has_claim() => budget.margin_bytes().cast_signed(),
             Need::Loan => floor - (budget.reserve_bytes() / 4).cast_signed(),
             _ => floor,
         };
@@ -382,6 +384,20 @@ mod tests {
     }
 
     #[test]
+    fn only_admitted_writes_get_the_margin() {
+        let budget = Budget::new(256 * PAGE_BYTES, 1, Eviction::Never);
+        for (writes, pages_count) in [(Writes::Draining, 252), (Writes::Admitted, 4)] {
+            let config = Config::new(16 << 20, KeyHasher::new([1, 2, 3, 4]));
+            let mut shard = Shard::new(ShardIndex(0), config, 7).expect("sane limits");
+            let _claim = budget.claim(writes, &mut shard);
+            let budget = Arc::clone(&budget);
+            let mut supply = ShardSupply { budget, place: 0 };
+            let taken = (0..999).take_while(|_| supply.take(PAGE_BYTES, Need::LastResort) > 0);
+            assert_eq!(taken.count(), pages_count);
+        }
+    }
+
+    #[test]
     fn no_other_claim_gets_the_memory_of_a_move() {
         let budget = Budget::new(16 * PAGE_BYTES, 2, Eviction::Never);
         let claim = |index, writes| {
@@ -398,7 +414,7 @@ mod tests {
         };
         let outer = claim(0, Writes::Moving(8 * PAGE_BYTES));
         let inner = claim(0, Writes::Moving(2 * PAGE_BYTES));
-        let other = claim(1, Writes::Draining);
+        let other = claim(1, Writes::Admitted);
         assert_eq!(take_pages(0, 3), 3);
         drop(inner);
         assert_eq!(take_pages(1, 99), 14);
@@ -422,7 +438,7 @@ mod tests {
             ShardSupply { budget, place }.take(PAGE_BYTES, Need::LastResort) > 0
         };
         let moving = claim(0, Writes::Moving(8 * PAGE_BYTES));
-        let other = claim(1, Writes::Draining);
+        let other = claim(1, Writes::Admitted);
         assert_eq!((0..99).take_while(|_| take_page(1)).count(), 16);
         for _ in 0..4 {
             assert!(take_page(0));

@@ -49,7 +49,7 @@ impl ShardStore<'_> {
             return Edited::Spoiled;
         }
         let budget = self.budget;
-        let _claim = budget.and_then(|budget| budget.claim(Writes::Draining, self));
+        let _claim = budget.and_then(|budget| budget.claim(Writes::Admitted, self));
         let roll_back = |editor: &mut Editor<'_>| {
             let mut rest = &inverses.encoded[..];
             inverses.starts.iter().rev().all(|&start| {

@@ -183,6 +183,7 @@ impl Shard {
     pub fn begin_pass(&mut self, pass: Pass, summary: &Summary, primaries: &RangeSet) {
         self.free_unfinished(|_| true);
         self.cache.flush();
+        self.cache.shrink_reserve(false);
         self.fit.end_pass(&mut self.cache);
         self.cache.reset_stats();
         self.fit = Fit {
@@ -214,9 +215,14 @@ impl Budget {
         if self.available() >= wanted {
             return true;
         }
+        // The items may have had the pages that each engine keeps free, too.
+        let needs_all_pages = self.needs_claims() && self.is_deep_in_reserve();
         for place in 0..self.shards_count() {
             self.with(place, &mut (), |cache| {
                 cache.observe_used_in_all(used_bytes_in_all);
+                if needs_all_pages {
+                    cache.shrink_reserve(true);
+                }
             });
         }
         self.make_room(wanted, usize::MAX, &mut ()) != Err(Shortage::Busy)

@@ -441,6 +441,7 @@ impl Shard {
             self.note_missing_receipts(now);
         }
         self.free_unfinished(|_| true);
+        self.cache.shrink_reserve(false);
         self.cache.expect_items([]);
         let mut fit = std::mem::take(&mut self.fit);
         fit.end_pass(&mut self.cache);

@@ -184,7 +184,7 @@ impl Reader {
                 }
                 process.budget.settle(&mut tokens);
                 // What was in memory before may include all of the reserve.
-                let _reserve = process.budget.claim(Writes::Draining, tokens.shard(index));
+                let _reserve = process.budget.claim(Writes::Admitted, tokens.shard(index));
                 if let Some(early) = early {
                     early.leave_out_hidden(index, &mut records);
                 }
