@@ -28,7 +28,7 @@ pub(crate) use steps::WORK_BYTES;
 pub use steps::{Builder, Target};
 pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
 
-use crate::transfer::{Placed, move_string};
+use crate::transfer::{Placed, StringTransfer, move_string};
 use crate::{
     Account, Charge, Claim, Content, KeyEvent, LEASED_BYTES_MIN, Now, PREFETCH_KEYS_MAX,
     PrefetchBatch, Purpose, ShardSet, StagedChain, Writes,
@@ -319,13 +319,11 @@ impl<'s> Keyspace<'s> {
         let attributes = Attributes::with_flags(item.attributes().client_flags);
         let kind = item.collection().map(|collection| collection.kind());
         let len = item.string().map_or(0, |value| value.len());
-        let share = shard.cache.share_of(&to.1);
-        let (shares, stays_in_share) = (
-            ShareSet::EMPTY.with(share),
-            shard.cache.share_of(&key) == share,
-        );
+        let old_share = shard.cache.share_of(&key);
+        let share = self.shards.at(target.index()).cache.share_of(&to.1);
+        let (shares, stays_in_share) = (ShareSet::EMPTY.with(share), share == old_share);
         let entering_bytes = (begins_move && !stays_in_share)
-            .then(|| shard.cache.footprint(&key, self.now.time))
+            .then(|| self.shards.at(source).cache.footprint(&key, self.now.time))
             .flatten();
         if !replaces && self.entry_at(to).exists() {
             return Ok(Some(false));
@@ -341,13 +339,23 @@ impl<'s> Keyspace<'s> {
         let has_left = if let Some(kind) = kind {
             self.transfer_collection((from, to), (kind, expiry), left.is_some())?
         } else {
-            // Longer names must not add up beyond the share's maximum either. A short value has only the share's reserve.
-            let may_add_up = may_grow && budget.as_ref().is_some_and(|one| one.needs_claims());
-            let may_exceed = begins_move && (!may_add_up || len >= PAGE_BYTES / 2 && admits(0));
-            let kept = (expiry, attributes);
-            let has_left = may_exceed && move_string(self.shards, (&from, &to), kept, self.now)?;
+            // Whether it is stored without regard to its share's maximum.
+            let may_exceed = match &budget {
+                // That share would evict the string itself if it ended up above its maximum.
+                Some(one) if !stays_in_share => one.room_in(share) >= (len + len / 8).cast_signed(),
+                // Longer names must not add up beyond it either. A short value has only the share's reserve.
+                Some(one) if may_grow && one.needs_claims() => len >= PAGE_BYTES / 2 && admits(0),
+                _ => begins_move,
+            };
+            let string = StringTransfer {
+                len,
+                kept: (expiry, attributes),
+                share,
+                stays_in_share,
+            };
+            let has_left = may_exceed && move_string(self.shards, (&from, &to), &string, self.now)?;
             if !has_left {
-                self.copy_string((from, to), kept, (left.is_some(), may_exceed))?;
+                self.copy_string((from, to), &string, (left.is_some(), may_exceed))?;
             }
             Some(has_left)
         };
@@ -369,7 +377,7 @@ impl<'s> Keyspace<'s> {
     fn copy_string(
         &mut self,
         (from, to): (Placed<'_>, Placed<'_>),
-        kept: (Expiry, Attributes),
+        string: &StringTransfer,
         (moves, may_exceed): (bool, bool),
     ) -> Result<(), CommandError> {
         let mut source = self.entry_at(from);
@@ -377,10 +385,9 @@ impl<'s> Keyspace<'s> {
         // The room for that copy may have cost the key itself.
         let value = source.peek_string()?.ok_or(CommandError::OutOfMemory)?;
         let cache = &source.shard.cache;
-        let share = cache.share_of(&to.1);
         // A compressed value frees less than it takes if it has to stay plain, and a leased one nothing.
         let frees_as_much = moves
-            && cache.share_of(&from.1) == share
+            && string.stays_in_share
             && !cache.is_leased(&from.1)
             && value.saved_bytes() == 0
             && !value.is_on_flash();
@@ -394,14 +401,14 @@ impl<'s> Keyspace<'s> {
         let budget = (self.shards.budget())
             .filter(|one| moves && one.needs_claims())
             .cloned();
-        let shares = ShareSet::EMPTY.with(share);
+        let shares = ShareSet::EMPTY.with(string.share);
         let _claim = budget.and_then(|budget| budget.claim_in(shares, writes, self.shards));
         let mut target = self.entry_at(to);
         let exceeded = (target.shard.cache).exceed_maximums(frees_as_much && may_exceed);
-        let stored = target.store_item(Content::Bytes(&value), kept, None);
+        let stored = target.store_item(Content::Bytes(&value), string.kept, None);
         target.shard.cache.exceed_maximums(exceeded);
-        if let Some(string) = compressed.filter(|_| stored.is_ok()) {
-            target.shard.adopt_compressed(&to.1, &string, target.now);
+        if let Some(block) = compressed.filter(|_| stored.is_ok()) {
+            target.shard.adopt_compressed(&to.1, &block, target.now);
         }
         stored
     }
@@ -412,8 +419,8 @@ impl<'s> Keyspace<'s> {
 
     /// A key of any database.
     pub fn entry_in<'k>(&mut self, database: Database, key: &'k [u8]) -> Entry<'_, 'k> {
-        let (shard, key): (_, Key<'k>) = self.shards.locate(key);
-        Entry::new(shard, key.in_database(database), self.now)
+        let (shard, key) = self.shards.place(key);
+        self.entry_at((shard, key.in_database(database)))
     }
 }
 

@@ -208,7 +208,7 @@ impl Budget {
     }
 
     /// How far a share is below its maximum.
-    pub(super) fn room_in(&self, share: ShareId) -> isize {
+    pub(crate) fn room_in(&self, share: ShareId) -> isize {
         let bytes_max = self.division.maximums[share.index()].load(Relaxed);
         let used = self.division.usage.bytes_of(share);
         isize::try_from(bytes_max).unwrap_or(isize::MAX) - used.cast_signed()

@@ -17,5 +17,5 @@ mod record;
 pub(crate) use self::assembler::Assembler;
 pub(crate) use self::copy::{Copied, CopySources, CopyTarget, EFFECTS_BYTES_MAX, Placed, copy};
 pub(crate) use self::cursor::ValueCursor;
-pub(crate) use self::moves::{move_in_pieces, move_string};
+pub(crate) use self::moves::{StringTransfer, move_in_pieces, move_string};
 pub(crate) use self::record::ItemRecord;

@@ -1,7 +1,7 @@
 //! Moves a large value without room for a copy. Between shards or shares it goes piece by piece, and the memory of each
 //! piece follows it.
 
-use fulmar_engine::{Attributes, Collection, CollectionType, Direction, Expiry};
+use fulmar_engine::{Attributes, Collection, CollectionType, Direction, Expiry, ShareId};
 use fulmar_protocol::CommandError;
 
 use super::copy::{PIECE_BYTES, Placed};
@@ -17,6 +17,15 @@ const SLACK_BYTES: usize = 1 << 20;
 const AHEAD_BYTES: isize = 4 * PIECE_BYTES.cast_signed();
 /// The most steps in which the source turns the chunks of one piece into free pages.
 const GATHERING_STEPS_MAX: usize = 16;
+
+/// A string that is about to get another name.
+pub(crate) struct StringTransfer {
+    pub(crate) len: usize,
+    pub(crate) kept: (Expiry, Attributes),
+    /// That of its new name.
+    pub(crate) share: ShareId,
+    pub(crate) stays_in_share: bool,
+}
 
 /// Gives `to` the collection of `from`, in one call. Both shards must be held.
 pub(crate) fn move_in_pieces(
@@ -103,34 +112,27 @@ pub(crate) fn move_in_pieces(
 }
 
 /// Gives `to` the string of `from`. Within a shard and a share the segments stay where they are. False if the string has
-/// to be copied: it is short, on flash or leased, or its new share has to make room first. Both shards must be held.
+/// to be copied: it is short, on flash or leased. Both shards must be held. The share's maximum is the caller's concern.
 pub(crate) fn move_string(
     shards: &mut dyn ShardSet,
     (from, to): (&Placed<'_>, &Placed<'_>),
-    (expiry, attributes): (Expiry, Attributes),
+    string: &StringTransfer,
     now: Now,
 ) -> Result<bool, CommandError> {
     let (source, target) = (from.0.index(), to.0.index());
-    let cache = &shards.at(source).cache;
-    let old_share = cache.share_of(&from.1);
-    let len =
-        (cache.peek(&from.1, now.time)).map_or(0, |item| item.string().map_or(0, |one| one.len()));
+    let (len, share) = (string.len, string.share);
     let Some(budget) = shards.budget().filter(|_| len >= STRING_BYTES_MIN).cloned() else {
         return Ok(false);
     };
     // The source is gone before the target is stored, so whatever can refuse that is asked first.
     let shard = shards.at(target);
     (shard.cache.check_storable(&to.1, len)).map_err(failure::store)?;
-    if attributes != Attributes::NONE {
+    if string.kept.1 != Attributes::NONE {
         shard.require_attributes()?;
     }
-    let share = shard.cache.share_of(&to.1);
-    let stays = source == target && share == old_share;
+    let stays = source == target && string.stays_in_share;
     let bytes_max = if stays { 0 } else { 2 * len } + SLACK_BYTES;
-    // Another share would evict the string itself if that took it above its maximum.
-    let shares = shard.cache.shares();
-    let room = (shares[share].bytes_max).saturating_sub(shares.usage().bytes_of(share));
-    if shard.cache.growth_bytes() < bytes_max || share != old_share && room < len + len / 8 {
+    if shard.cache.growth_bytes() < bytes_max {
         return Ok(false);
     }
     let shard = shards.at(source);
@@ -156,11 +158,9 @@ pub(crate) fn move_string(
     }
     let (shard, staged) = (shards.at(target), StagedChain { shard: to.0, chain });
     let stored = match filled {
-        Ok(()) => Entry::new(shard, to.1, now).store_item(
-            Content::Chain(staged),
-            (expiry, attributes),
-            None,
-        ),
+        Ok(()) => {
+            Entry::new(shard, to.1, now).store_item(Content::Chain(staged), string.kept, None)
+        }
         Err(error) => {
             shard.free_staged(staged);
             Err(failure::store(error))
