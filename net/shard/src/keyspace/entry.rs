@@ -417,20 +417,9 @@ impl<'s, 'k> Entry<'s, 'k> {
     ) -> Result<(), CommandError> {
         let is_long = range.len() >= LEASED_BYTES_MIN
             || range.len() >= SHORT_VALUE_BYTES && reply.written().len() >= self.copied_bytes_max();
-        let bytes = reply.memory_for(range.len(), 1);
         self.shard
             .hot_keys
             .note_bytes(&self.key, range.len() as u64);
-        if is_long
-            && bytes < usize::MAX
-            && reply.takes_leases()
-            && let Some(mut lease) = self.shard.cache.lease(&self.key, self.now.time)
-        {
-            lease.narrow(range);
-            let shard = self.shard.index();
-            reply.bulk_leased(Leased { shard, lease }, around);
-            return Ok(());
-        }
         if !is_long {
             copy_around(
                 &self.peek_any().expect("the key is live"),
@@ -440,6 +429,12 @@ impl<'s, 'k> Entry<'s, 'k> {
             );
             return Ok(());
         }
+        if let Some(mut leased) = self.lease(range.len(), reply) {
+            leased.lease.narrow(range);
+            reply.bulk_leased(leased, around);
+            return Ok(());
+        }
+        let bytes = reply.memory_for(range.len(), 1);
         // One string gets room on its way out as it did on its way in. So do those from flash, which can't be leased.
         let purposes: &[_] =
             match bytes < usize::MAX && (reply.written().is_empty() || reply.takes_leases()) {
@@ -454,16 +449,22 @@ impl<'s, 'k> Entry<'s, 'k> {
 
     /// Reads a long value for a reply that has to wait for a write. `None`, and nothing is read, if it must be copied instead.
     pub fn lease_for(&mut self, reply: &dyn ValueSink) -> Result<Option<Leased>, CommandError> {
-        let len = self.peek_string()?.map_or(0, |value| value.len());
-        if len < LEASED_BYTES_MIN || !reply.takes_leases() || !reply.can_deliver(len, 0) {
-            return Ok(None);
-        }
-        let Some(lease) = self.shard.cache.lease(&self.key, self.now.time) else {
-            return Ok(None);
+        let leased = match self.peek_string()?.map_or(0, |value| value.len()) {
+            ..LEASED_BYTES_MIN => None,
+            len => self.lease(len, reply),
         };
-        self.read_string(|_| ())?;
+        if leased.is_some() {
+            self.read_string(|_| ())?;
+        }
+        Ok(leased)
+    }
+
+    /// Leases its value, if `reply` can deliver so many bytes of it in that way.
+    fn lease(&mut self, bytes_count: usize, reply: &dyn ValueSink) -> Option<Leased> {
+        (reply.takes_leases() && reply.memory_for(bytes_count, 1) < usize::MAX).then_some(())?;
+        let lease = self.shard.cache.lease(&self.key, self.now.time)?;
         let shard = self.shard.index();
-        Ok(Some(Leased { shard, lease }))
+        Some(Leased { shard, lease })
     }
 
     /// Gives up what [`lease_for`](Self::lease_for) has returned.
