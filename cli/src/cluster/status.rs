@@ -86,17 +86,18 @@ pub(super) struct Moves {
 }
 
 impl Moves {
-    /// What a line about them ends with; nothing if their speed is not known.
+    /// What a line about them ends with; nothing before a copy has been filled.
     pub(super) fn estimate(&self) -> String {
-        match self.percent_filled.zip(self.seconds_left) {
-            Some((percent, seconds @ ..120)) => {
+        match (self.percent_filled, self.seconds_left) {
+            (Some(percent), Some(seconds @ ..120)) => {
                 format!("; {percent} % filled, about {seconds} s left")
             }
-            Some((percent, seconds)) => format!(
+            (Some(percent), Some(seconds)) => format!(
                 "; {percent} % filled, about {} minutes left",
                 seconds.div_ceil(60)
             ),
-            None => String::new(),
+            (Some(percent), None) => format!("; {percent} % filled"),
+            (None, _) => String::new(),
         }
     }
 }

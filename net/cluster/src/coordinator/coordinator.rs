@@ -466,6 +466,7 @@ impl Coordinator {
             self.advance_branch();
             self.advance_proposal();
             if !self.outbox.has_loopback() {
+                self.count_reported_copies();
                 self.deadline = self.find_deadline();
                 return;
             }

@@ -29,7 +29,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fulmar_cluster::coordinator::{Coordinator, Event as CoordinatorEvent, Filling};
+use fulmar_cluster::coordinator::{Coordinator, Event as CoordinatorEvent};
 use fulmar_cluster::datagram::{DatagramKind, open_datagram, seal_datagram};
 use fulmar_cluster::message::Envelope;
 use fulmar_cluster::{ClusterId, NodeId, Time, Topology};
@@ -106,8 +106,6 @@ pub(crate) struct Control<'n> {
     wait_log: WaitLog,
     /// When a replica last had no memory for a value.
     lacked_room_at: Option<Time>,
-    /// How far the cluster's copies are filled, and since when.
-    filling: (Option<Filling>, Time),
     /// Since when this node has served nothing.
     idle_since: Option<Time>,
     restart: Restart,
@@ -169,7 +167,6 @@ impl<'n> Control<'n> {
             admin_status: AdminStatus::default(),
             wait_log: WaitLog::default(),
             lacked_room_at: None,
-            filling: (None, Time(0)),
             idle_since: None,
             restart: Restart::default(),
             absence: absence::Absence::default(),

@@ -23,8 +23,6 @@ pub(super) const INFORM_MS_MAX: u64 = 500;
 /// The same for a node that has left: it hears nobody any more, and a quorum has the topology.
 const LEFT_INFORM_MS: u64 = 50;
 
-/// When no copy has become complete for this long, the speed so far says nothing about the time left.
-const FILLING_STUCK_MS: u64 = 5_000;
 /// A copy that does not fit is begun again and again. The message stays between the attempts.
 const NO_ROOM_MS: u64 = 5_000;
 const NO_ROOM: &str =
@@ -37,14 +35,13 @@ impl Control<'_> {
         if (self.process.cores.iter()).any(|core| core.counters.lacks_room.get() > 0) {
             self.lacked_room_at = Some(now);
         }
-        let filling = self.coordinator.filling();
-        if filling != self.filling.0 {
-            self.filling = (filling, now);
+        let mut filling = self.coordinator.filling();
+        if let Some(filling) = filling.as_mut().filter(|_| self.lacks_room(now)) {
+            filling.progressed_at = None;
         }
-        let is_stuck = self.lacks_room(now) || now.ms_since(self.filling.1) >= FILLING_STUCK_MS;
         let status = AdminStatus {
             moves: self.coordinator.moves(),
-            filling: filling.filter(|_| !is_stuck),
+            filling,
             counters: self.coordinator.counters(),
             is_failing_over: self.coordinator.is_failing_over(),
             waiting_for: self.waiting_for(now),

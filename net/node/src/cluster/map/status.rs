@@ -128,9 +128,10 @@ struct MovesStatus {
     filling: usize,
     /// All copies that the plan includes and that are incomplete or missing.
     to_fill: usize,
-    /// Both are known once a copy has been filled, and as long as further ones are.
+    /// Known once a copy has been filled.
     #[serde(skip_serializing_if = "Option::is_none")]
     percent_filled: Option<u64>,
+    /// Known as long as further ones are.
     #[serde(skip_serializing_if = "Option::is_none")]
     seconds_left: Option<u64>,
     /// Primaryships that the plan gives to another node.
@@ -265,7 +266,7 @@ impl ClusterView {
                 filling,
                 to_fill,
                 percent_filled,
-                seconds_left,
+                seconds_left: seconds_left.flatten(),
                 to_hand_over: work.to_hand_over,
             },
             shortage: ShortageStatus {
