@@ -2,7 +2,6 @@
 
 import contextlib
 import ctypes
-import itertools
 import os
 import pathlib
 import select
@@ -14,6 +13,7 @@ from harness import Skip, require, wait_until
 from resp import Connection, encode
 
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT, WAIT_ALL = 17, 0x4206, 0x4207, 0x40000000
+KEY = b"{0}"
 
 
 @contextlib.contextmanager
@@ -25,16 +25,23 @@ def stuck_core(node):
     if ptrace(PTRACE_SEIZE, thread, None, None):
         raise Skip("ptrace is not allowed")
     ptrace(PTRACE_INTERRUPT, thread, None, None)
-    os.waitpid(thread, WAIT_ALL)
     try:
+        wait_until(lambda: os.waitpid(thread, WAIT_ALL | os.WNOHANG)[0], 10, f"the core of {node} stands still", 0.001)
         yield
     finally:
         ptrace(PTRACE_DETACH, thread, None, None)
 
 
-def key_at(cluster, primary, replica):
-    holders = cluster.holders()
-    return next(key for n in itertools.count() if holders[slot_of(key := b"{%d}" % n)] == (primary, replica))
+def roles(cluster):
+    """The primary of KEY, its replica, and the third node. A given node need not be the replica of any range of another."""
+    holders = cluster.holders()[slot_of(KEY)]
+    return *holders, *(node for node in cluster.nodes if node not in holders)
+
+
+def key_without(cluster, node, primary):
+    """A key of which `node` has no copy; one of `primary` if there is any."""
+    holders, keys = cluster.holders(), map(str, range(10_000))
+    return min((key for key in keys if node not in holders[slot_of(key)]), key=lambda key: holders[slot_of(key)][0] is not primary)
 
 
 def has_reply(link, seconds):
@@ -61,8 +68,8 @@ def slow_pipeline_takes_turns(context):
 def commands_wait_for_a_busy_node(context):
     """For longer than any time-out of commands and links, and with more bytes than the sockets take."""
     with Cluster(context, 3) as cluster:
-        busy, entry, third = cluster.nodes
-        key, value = key_at(cluster, busy, third), b"v" * 100_000
+        busy, third, entry = roles(cluster)
+        key, value = KEY, b"v" * 100_000
         with entry.connect(30) as link, third.connect(30) as bulk:
             link.ok("INCR", key)
             with stuck_core(busy):
@@ -92,24 +99,23 @@ def hung_core_loses_its_ranges(context):
 def failover_beside_a_busy_node(context):
     """The decision needs the busy node's vote."""
     with Cluster(context, 3) as cluster:
-        busy, killed, other = cluster.nodes
-        kept = key_at(cluster, killed, busy)
+        killed, busy, other = roles(cluster)
         with killed.connect() as link:
-            link.ok("SET", kept, 1)
+            link.ok("SET", KEY, 1)
             require(link.call("WAIT", 1, 5_000) == 1, "no replica")
         with stuck_core(busy):
             killed.kill()
             wait_until(lambda: killed not in cluster.owners(other), 10, "the failover", 0.1)
             require(busy in cluster.owners(other) and not other.provisional(), "the busy node has not voted")
-        require(other.call("GET", kept) == b"1", "the busy node's replica is lost")
+        require(other.call("GET", KEY) == b"1", "the busy node's replica is lost")
 
 
 @check(timeout=90, shards=(1,), only="fulmar")
 def writers_wait_for_a_busy_replica(context):
     """In each way of writing; reads and other ranges go on."""
     with Cluster(context, 3) as cluster, contextlib.ExitStack() as links:
-        primary, replica, third = cluster.nodes
-        key, free = key_at(cluster, primary, replica), key_at(cluster, primary, third)
+        primary, replica, third = roles(cluster)
+        key, free = KEY, key_without(cluster, replica, primary)
         ways = [(node, command) for node in (primary, third) for command in (
             ("INCR", key), ("EXEC",), ("EVAL", "return redis.call('incr', KEYS[1])", 1, key), ("BLPOP", key + b"l", 0.5))]
         writers = [(links.enter_context(node.connect()), command) for node, command in ways]
@@ -141,11 +147,10 @@ def writers_wait_for_a_busy_replica(context):
 def deposed_primary_counts_its_writes(context):
     """Without the bound, writers don't wait."""
     with Cluster(context, 3, max_replica_lag_ms=0) as cluster:
-        primary, replica, third = cluster.nodes
-        key = key_at(cluster, primary, replica)
+        primary, replica, third = roles(cluster)
         with stuck_core(replica):
             for _ in range(7):
-                primary.call("INCR", key)
+                primary.call("INCR", KEY)
                 time.sleep(0.1)
             primary.pause()
             wait_until(lambda: primary not in cluster.owners(third), 10, "the failover", 0.1)
