@@ -108,13 +108,13 @@ def an_edit_that_adds_megabytes_waits_for_the_disk(context):
             require(link.ok("DBSIZE") == 3_200 * count, f"{edit[0]} has left {link.ok('DBSIZE')} keys")
 
 
-def swap_long_value(context, pages_count, may_be_evicted=False):
+def swap_long_value(context, pages_count):
     with flash_flags(max_memory="64MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
         flood(link, "page", range(pages_count))
         link.ok("SET", "long", value(0, 12 << 20))
         for lap in range(3):
             old = link.ok("SET", "long", value(lap + 1, 12 << 20), "GET")
-            require(old == value(lap, 12 << 20) or old is None and may_be_evicted, f"lap {lap}: the old value is {old!r:.40}")
+            require(old == value(lap, 12 << 20), f"lap {lap}: the old value is {old!r:.40}")
         require(link.ok("DBSIZE") == pages_count + 1, f"{link.ok('DBSIZE')} keys are left")
 
 
@@ -125,7 +125,8 @@ def a_long_value_is_swapped_in_free_memory(context):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def a_long_value_is_swapped_without_copies(context):
-    swap_long_value(context, 3_200, may_be_evicted=context.configuration.shards > 1)
+    """It is too long for flash, and the values that make room for it are mostly in another shard."""
+    swap_long_value(context, 3_200)
 
 
 @check(timeout=60, **ONCE)

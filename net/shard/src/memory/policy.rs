@@ -1,5 +1,6 @@
 //! Who gets memory, who waits for it, and who is refused. All fractions of the limit and all waiting times stand here.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -540,11 +541,16 @@ impl Budget {
         if (WIDE_VALUE_BYTES..self.limit()).contains(&len)
             && self.shards_count() > 1
             && !self.keeps_items()
-            // It has waited for the write buffers of its own shard only.
-            && !(0..self.shards_count()).any(|place| held.engine(place).is_some_and(|cache| cache.flash_stats().items > 0))
         {
+            // If a disk is behind, the next part waits for it. No shard gives up newer items instead.
+            let is_behind = Cell::new(false);
+            let may_give = |cache: &Cache| {
+                is_behind.set(is_behind.get() || cache.awaits_flash());
+                !is_behind.get() && !cache.has_only_stubs()
+            };
+            let wanted = WIDE_VALUE_BYTES.cast_signed() / 4;
             // Without success the shard makes room itself.
-            let _ = self.make_room(WIDE_VALUE_BYTES.cast_signed() / 4, usize::MAX, held);
+            let _ = self.make_room_among(&may_give, wanted, usize::MAX, held);
         }
     }
 
