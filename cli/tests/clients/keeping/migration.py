@@ -193,13 +193,17 @@ def followed_under_load(context):
             follower = following(context, source.port, server.port, "--rate", "20MiB" if context.long else "600KiB")
             while not is_following(follower):
                 load()
-            for step in range(3_000 if context.long else 60):
+            steps_count = 3_000 if context.long else 60
+            for step in range(steps_count):
                 sessions = load()
                 if step == 30:
                     source.link.ok("CLIENT", "KILL", "TYPE", "replica")
                     source.link.ok("SWAPDB", 1, 2)
-                    # As if it had been evicted.
+                if step == steps_count * 3 // 4:
+                    # As if it had been evicted. No eviction comes between the import's TOUCH and its write, so neither may this.
                     with Connection(server.port) as link:
+                        last = source.link.ok("GET", "scripted")
+                        wait_until(lambda link=link, last=last: link.ok("GET", "scripted") == last, 60, "the last INCR has arrived")
                         link.ok("DEL", "scripted")
             send_all(source.link, (("PERSIST", key) for key in sessions))
             context.note(f"{source.name}, {right}: {switch(follower)}")
