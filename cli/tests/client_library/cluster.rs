@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use fulmar_client::Options;
+use redis::Value;
 use tempfile::{TempDir, tempdir};
 use tokio::runtime::{Builder, Runtime};
 
@@ -88,6 +89,35 @@ impl Cluster {
                 })
             });
         }
+    }
+
+    /// For each key, whether all its copies are at these nodes.
+    pub(crate) fn are_only_at(&self, nodes: &[usize], keys: &[String]) -> Vec<bool> {
+        let id = |&node: &usize| format!("{:016x}", node_id(&self.nodes[node]));
+        let ids: Vec<String> = nodes.iter().map(id).collect();
+        // A holder's host, port and id. That id contains the node's.
+        let is_named = |holder: &Value| match holder.as_sequence() {
+            Some([_, _, Value::BulkString(name), ..]) => {
+                let name = String::from_utf8_lossy(name);
+                ids.iter().any(|id| name.contains(id))
+            }
+            _ => panic!("no holder: {holder:?}"),
+        };
+        let mut connection = self.nodes[0].connect();
+        let runs = redis::cmd("CLUSTER").arg("SLOTS").query(&mut connection);
+        let runs: Vec<Value> = runs.expect("answered");
+        let is_only_there = |key: &String| {
+            let mut ask = redis::cmd("CLUSTER");
+            let slot = ask.arg("KEYSLOT").arg(key).query(&mut connection);
+            let slot: i64 = slot.expect("answered");
+            runs.iter().any(|run| match run.as_sequence() {
+                Some([Value::Int(first), Value::Int(last), holders @ ..]) => {
+                    (*first..=*last).contains(&slot) && holders.iter().all(is_named)
+                }
+                _ => panic!("no run of slots: {run:?}"),
+            })
+        };
+        keys.iter().map(is_only_there).collect()
     }
 
     pub(crate) fn seeds(&self) -> Vec<String> {

@@ -280,6 +280,8 @@ fn part(count: usize, apart: &[usize]) {
         let proxies = Proxy::start_all(count, HOST).await;
         let mut cluster =
             tokio::task::block_in_place(|| Cluster::start_between(&between, &proxies));
+        let keys: Vec<String> = (0..workers_count()).map(key).collect();
+        let is_only_apart = cluster.are_only_at(apart, &keys);
         let (client, crowd) = begin(proxies.iter().map(Proxy::address)).await;
 
         let replicated = crowd.added();
@@ -307,7 +309,11 @@ fn part(count: usize, apart: &[usize]) {
         crowd.wait_until_all_are_served("together again").await;
 
         let workers = crowd.stop().await;
-        let lost_max = |worker: usize| left[worker] - replicated[worker];
+        // The side with the quorum counts from 0 again if it has no copy.
+        let lost_max = |worker: usize| match is_only_apart[worker] {
+            true => left[worker],
+            false => left[worker] - replicated[worker],
+        };
         let at_risk: i64 = (0..workers_count()).map(lost_max).sum();
         let lost = check_numbers(&client, &workers, lost_max).await;
         eprintln!("{lost} increments lost, of {at_risk} confirmed before all had left");
