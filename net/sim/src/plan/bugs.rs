@@ -22,7 +22,7 @@ pub const BUGS: [(Bug, &[&str]); 42] = [
     (Bug::WritesIntoOpenCut, &["2 nodes", ALWAYS_WHOLE, "!replicas: 0"]),
     (Bug::WaitsForQuorumForEver, &["3 nodes", "Whole", "is_damaged: true"]),
     (Bug::WaitsAddUp, &["3 nodes", "Spread", "Refuse", EARLY, "!Partition", MANY_WRITERS]),
-    (Bug::ForwardsClusterWrites, &["3 nodes", ": Stall", MANY_WRITERS]),
+    (Bug::ForwardsClusterWrites, &["3 nodes", "Spread", "changes_layout: false", "KeysByMap", ": Stall", "!Kill", "!Partition"]),
     // From format level 3 on, the sender has also cancelled the late write, by asking for its receipt.
     (Bug::ExecutesLateCommands, &["3 nodes", "is_upgraded: true", "delivers_late: true"]),
     (Bug::RepeatsAtNewOwner, &["2 nodes", "is_upgraded: true", ROLLING_RESTART, "element_us: 60"]),
