@@ -4,6 +4,7 @@ import contextlib
 import os
 import signal
 import threading
+import time
 
 from checks import check
 from cluster import Cluster
@@ -261,37 +262,62 @@ def fill_up(node, prefix):
     return keys
 
 
-@check(timeout=150, shards=(1,), only="fulmar")
-def deletions_make_room_at_a_full_successor(context):
-    """All keys are in one range, so no other range's merge makes room."""
+@contextlib.contextmanager
+def full_successor(context, prefix, deleted_count, new_count):
+    """A full node has died, and its small replica has deleted old keys and taken new ones. Yields the cluster and both lists of keys."""
     with Cluster(context, 3, start=False, layout="whole", eviction="noeviction", minority="refuse", max_memory="40MiB") as cluster:
         large, small, voter = cluster.nodes
         small.flags["max_memory"], voter.flags["vote_only"] = "24MiB", True
         start_with_snapshots(cluster)
-        old = fill_up(large, "{one range}old:")
+        old = fill_up(large, f"{prefix}old:")
         large.call("SAVE", timeout=30)
         large.kill()
         wait_until(lambda: cluster.owners() == [small], 20, "its replica takes over", 0.1)
-        new = [f"{{one range}}new:{number}" for number in range(1_500)]
-        write(small, [("DEL", *old[:2_500]), *(("SET", key, os.urandom(4_000)) for key in new)])
-        large.start()
-        wait_until(lambda: cluster.owners(voter) == [large], 30, "the small node steps down", 0.1)
-        wait_until(lambda: isinstance(large.call("DBSIZE", timeout=30), int), 50, "the large node serves", 0.1)
+        new = [f"{prefix}new:{number}" for number in range(new_count)]
+        write(small, [("CONFIG", "SET", "maxmemory", 29 << 20), ("DEL", *old[:deleted_count]), *(("SET", key, os.urandom(4_000)) for key in new)])
+        yield cluster, old, new
+        large.call("FLUSHALL")
+
+
+def return_and_serve(cluster, seconds):
+    large, _, voter = cluster.nodes
+    large.start()
+    wait_until(lambda: cluster.owners(voter) == [large], 30, "the small node steps down", 0.1)
+    wait_until(lambda: isinstance(large.call("DBSIZE", timeout=30), int), seconds, "the large node serves", 0.1)
+    return large
+
+
+@check(timeout=150, shards=(1,), only="fulmar")
+def deletions_make_room_at_a_full_successor(context):
+    """All keys are in one range, so no other range's merge makes room."""
+    with full_successor(context, "{one range}", 2_500, 1_500) as (cluster, old, new):
+        large = return_and_serve(cluster, 50)
         counts = [large.call("EXISTS", *keys, timeout=30) for keys in (old[:2_500], old[2_500:], new)]
         equal(counts, [0, len(old) - 2_500, len(new)], "the deleted, the other old and the new keys")
-        large.call("FLUSHALL")
+
+
+@check(timeout=150, shards=(1,), only="fulmar")
+def deletions_make_room_after_an_interrupted_merge(context):
+    """The successor forgets a merge after 10 s of silence."""
+    with full_successor(context, "{one range}", 2_500, 3_000) as (cluster, old, new):
+        large, small, _ = cluster.nodes
+        large.start()
+        wait_until(lambda: small.log_lines("leaves its ranges"), 30, "it steps down", 0.02)
+        wait_until(lambda: large.status()["merged_keys"] > 0, 20, "the merge begins", 0.001)
+        small.pause()
+        time.sleep(11)
+        small.resume()
+        wait_until(lambda: large.call("EXISTS", *old[:2_500]) == 0, 20, "the deleted keys are gone", 0.1)
 
 
 @check(timeout=120, shards=(1,), only="fulmar")
 def many_deletions_in_one_range_cost_a_successor_no_other_key(context):
     """Their names take more than a 32nd of the memory that the successor has for names."""
     with Cluster(context, 3, start=False, layout="whole", eviction="noeviction", minority="refuse", max_memory="64MiB") as cluster:
-        large, small, voter = cluster.nodes
+        small = cluster.nodes[1]
         keys = fail_over_to_small_node(cluster, "{one range}key:")
         missing = (f"{{one range}}missing:{number}" for number in range(4_000))
         write(small, [("DEL", *keys[:1_000], *missing)])
-        large.start()
-        wait_until(lambda: cluster.owners(voter) == [large], 30, "the small node steps down", 0.1)
-        wait_until(lambda: isinstance(large.call("DBSIZE", timeout=30), int), 50, "the large node serves", 0.1)
+        large = return_and_serve(cluster, 50)
         equal([large.call("EXISTS", *keys[:1_000]), large.call("DBSIZE")], [0, len(keys) - 1_000], "deleted keys, and all")
         large.call("FLUSHALL")

@@ -50,9 +50,9 @@ pub(super) enum Knowledge {
 }
 
 impl Accepted {
-    /// Whether the merge goes on behind an item without room. That takes a request for each such item, so only the first attempt of a live copy does.
+    /// Whether the merge goes on behind an item without room. That takes a request for each such item, so only a live copy does, until it has once got to its end.
     pub(super) fn may_skip(&self) -> bool {
-        self.copy.is_live && self.head.newest < self.copy.point
+        self.copy.is_live && !self.copy.is_refused && self.head.newest <= self.copy.point
     }
 
     pub(super) fn knowledge_of(&self, name: &[u8], store: &dyn MergeStore) -> Knowledge {

@@ -139,7 +139,7 @@ impl Replication {
                     return Ok(Step::Repeat.into());
                 }
                 if copy.as_ref().is_some_and(|copy| copy.has_skipped) {
-                    return Ok(Step::Restart.into());
+                    return Ok(Step::NoRoom.into());
                 }
                 if let Some(accepted) = copy.as_mut().filter(|accepted| accepted.copy.is_restored) {
                     (one.awaits_backup, self.merges.backup) = (true, Backup::Wanted);

@@ -171,7 +171,7 @@ impl Replication {
                     Err(Refusal::NoRoom) if accepted.may_skip() => {
                         (reply.step, accepted.has_skipped) = (Step::Skip, true);
                     }
-                    Err(Refusal::NoRoom) => reply.step = Step::Restart,
+                    Err(Refusal::NoRoom) => reply.step = Step::NoRoom,
                 }
                 reply.settled_count += u32::from(reply.step == Step::Next && ends_item(entry.kind));
             })?;

@@ -53,6 +53,8 @@ pub(super) struct LateCopy {
     pub(super) is_live: bool,
     /// For how long it has been too old for evictable keys.
     pub(super) overdue_ms: u64,
+    /// This primary has answered an earlier attempt with [`Step::NoRoom`].
+    pub(super) is_refused: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,10 +75,12 @@ pub(super) enum Step {
     /// Send the same request with the next number: it takes several steps.
     Repeat,
     Finish,
-    /// Begin again after a pause: the primary has forgotten this merge, or has no room.
+    /// Begin again after a pause: the primary has forgotten this merge.
     Restart,
-    /// An item had no room. Go on behind it, since the rest may make room. `End` is then answered with `Restart`.
+    /// An item had no room. Go on behind it, since the rest may make room. `End` is then answered with `NoRoom`.
     Skip,
+    /// Begin again: the primary has taken all that it can for now.
+    NoRoom,
 }
 
 impl From<Step> for Reply {
@@ -92,7 +96,7 @@ impl From<Step> for Reply {
 
 structs! {
     Message { range, subject, term, body }
-    LateCopy { point, is_complete, is_restored, is_live, overdue_ms }
+    LateCopy { point, is_complete, is_restored, is_live, overdue_ms, is_refused }
     Reply { step, settled_count, unmerged_count, is_unsaved }
 }
 
@@ -122,6 +126,7 @@ impl Field for Step {
             Self::Finish,
             Self::Restart,
             Self::Skip,
+            Self::NoRoom,
         ];
         all.get(usize::from(input.try_get_u8()?))
             .copied()
@@ -180,6 +185,7 @@ mod tests {
             is_complete: true,
             is_restored: false,
             overdue_ms: 6,
+            is_refused: true,
         };
         let requests = [
             Request::Invalidate(None),
@@ -195,6 +201,7 @@ mod tests {
             Step::Finish,
             Step::Restart,
             Step::Skip,
+            Step::NoRoom,
         ]
         .map(|step| Body::Reply(step.into()));
         for body in requests.into_iter().chain(replies) {

@@ -28,6 +28,8 @@ pub(super) struct Outgoing {
     keeps_snapshot: bool,
     /// The primary had no room for an item, and takes the others first.
     has_skipped: bool,
+    /// An attempt has ended for lack of room.
+    is_refused: bool,
 }
 
 /// How far a late copy had come when its merge had to begin again.
@@ -36,6 +38,7 @@ pub(super) struct Interrupted {
     term: Term,
     pub(super) settled: Settled,
     unmerged_count: u64,
+    pub(super) is_refused: bool,
 }
 
 /// Which request comes next.
@@ -58,13 +61,14 @@ impl RangeCopy {
             }
     }
 
-    fn as_late_copy(&self, overdue_ms: u64) -> LateCopy {
+    fn as_late_copy(&self, overdue_ms: u64, is_refused: bool) -> LateCopy {
         LateCopy {
             point: self.late_point(),
             is_complete: self.is_complete(),
             is_restored: self.is_restored,
             is_live: !self.is_restored && self.history.written_branch(self.seq).is_none(),
             overdue_ms: if self.is_stale() { overdue_ms } else { 0 },
+            is_refused,
         }
     }
 }
@@ -93,6 +97,7 @@ impl Outgoing {
             term: self.term,
             settled: std::mem::take(&mut self.settled),
             unmerged_count: self.unmerged_count,
+            is_refused: self.is_refused,
         }
     }
 
@@ -112,7 +117,8 @@ impl Outgoing {
             },
             Stage::Offer => {
                 self.stage = Stage::Gaps(GapCursor::default());
-                (Request::Offer(copy.as_late_copy(overdue_ms)), Vec::new())
+                let late = copy.as_late_copy(overdue_ms, self.is_refused);
+                (Request::Offer(late), Vec::new())
             }
             Stage::Gaps(cursor) => {
                 let Some(part) = copy.gaps.read(cursor) else {
@@ -243,8 +249,9 @@ impl Replication {
             Subject::Invalidations => None,
             Subject::LateCopy => self.merges.interrupted.remove(&range),
         };
-        let (settled, unmerged_count) =
-            earlier.map_or_else(Default::default, |one| (one.settled, one.unmerged_count));
+        let (settled, unmerged_count, is_refused) = earlier.map_or_else(Default::default, |one| {
+            (one.settled, one.unmerged_count, one.is_refused)
+        });
         Some(Outgoing {
             to: copy.decided_primary?,
             term: copy.term,
@@ -262,6 +269,7 @@ impl Replication {
             unmerged_count,
             keeps_snapshot: false,
             has_skipped: false,
+            is_refused,
         })
     }
 
@@ -303,13 +311,15 @@ impl Replication {
             one.settled.handle_reply(reply.settled_count);
             one.unmerged_count += u64::from(reply.unmerged_count);
             (one.number, one.sends_at, one.wait_ms) = (one.number + 1, now, MERGE_RESEND_MS);
-            self.merges.has_restarted |= reply.step == Step::Restart && !one.has_skipped;
+            self.merges.has_restarted |=
+                matches!(reply.step, Step::Restart | Step::NoRoom) && !one.has_skipped;
             self.merges.steps_count += u64::from(!self.merges.has_restarted || one.has_skipped);
             match reply.step {
                 Step::Next => one.request = Vec::new(),
                 Step::Repeat => {}
                 Step::Skip => one.skip(reply.settled_count),
-                Step::Restart => {
+                Step::Restart | Step::NoRoom => {
+                    one.is_refused |= reply.step == Step::NoRoom;
                     if subject == Subject::LateCopy
                         && (one.has_skipped || !matches!(one.stage, Stage::End))
                     {
