@@ -297,6 +297,16 @@ def deletions_make_room_at_a_full_successor(context):
 
 
 @check(timeout=150, shards=(1,), only="fulmar")
+def a_successor_without_room_lets_clients_make_room(context):
+    with full_successor(context, "", 100, 1_000) as (cluster, old, new):
+        large = return_and_serve(cluster, 20)
+        equal(large.call("EXISTS", *old[:100]), 0, "deleted keys")
+        require(large.call("EXISTS", *new) < len(new), "all keys fit")
+        write(large, [("DEL", *old[100:2_000])])
+        wait_until(lambda: large.call("EXISTS", *new) == len(new), 20, "the other keys arrive", 0.1)
+
+
+@check(timeout=150, shards=(1,), only="fulmar")
 def deletions_make_room_after_an_interrupted_merge(context):
     """The successor forgets a merge after 10 s of silence."""
     with full_successor(context, "{one range}", 2_500, 3_000) as (cluster, old, new):

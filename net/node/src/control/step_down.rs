@@ -1,6 +1,6 @@
 //! A small primary without room for a returning node's keys leaves its ranges to larger members, and joins again.
 //!
-//! Its successors have older copies, so they execute no command until its writes are merged into these.
+//! Its successors have older copies, so they execute no command until its writes are merged into these, as far as they fit.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -20,6 +20,8 @@ const DOUBLINGS_MAX: u32 = 6;
 const SILENT_MS: u64 = 3_000;
 /// or that has finished no merge for this long.
 const STUCK_MS: u64 = 30_000;
+/// The same if all its merges wait for room. They have tried again by then, and only clients can still make room.
+const FULL_MS: u64 = 1_500;
 
 /// This node's step-down, and those of others.
 #[derive(Default)]
@@ -128,7 +130,10 @@ impl Control<'_> {
             self.admin_status.unmerged_before = Some(self.step_downs.unmerged_before);
             self.shared.admin.publish_status(self.admin_status.clone());
         }
-        let goes_on = !is_merged && self.merges_idle_ms(now) < STUCK_MS;
+        let without_room_count = self.process.total(|counters| &counters.merges_without_room);
+        let is_full = is_back && without_room_count == self.process.merges_count();
+        let idle_ms_max = if is_full { FULL_MS } else { STUCK_MS };
+        let goes_on = !is_merged && self.merges_idle_ms(now) < idle_ms_max;
         self.step_downs.announced_at = goes_on.then_some(now);
         self.shared
             .is_stepping_down

@@ -79,6 +79,9 @@ impl<'n> Dispatcher<'n> {
             counters.full_syncs.set(replication.counts().full_syncs);
             counters.sync_progress.set(replication.sync_progress());
             counters.merge_steps.set(replication.merge_steps_count());
+            counters
+                .merges_without_room
+                .set(replication.merges_without_room_count() as u64);
             let is_frozen = self.process.is_frozen(now);
             shard.set_frozen(is_frozen, now);
         }

@@ -36,6 +36,8 @@ pub(crate) struct Counters {
     /// The merges that its shard has yet to send, and the keys that their primaries have not taken.
     pub(crate) merges: Counter,
     pub(crate) unmerged_keys: Counter,
+    /// A gauge: how many of those merges wait for room at their primaries.
+    pub(crate) merges_without_room: Counter,
     /// How often its shard had no room for a late key that may not be evicted.
     pub(crate) refused_merges: Counter,
     /// The progress of what its shard sends to others.

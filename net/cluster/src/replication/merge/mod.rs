@@ -108,6 +108,12 @@ impl Replication {
         self.merges_count() - confirmed.count() + usize::from(awaits_offers)
     }
 
+    /// How many merges wait for their next attempt, since their primaries had no room for the rest.
+    pub fn merges_without_room_count(&self) -> usize {
+        let interrupted = self.merges.interrupted.values();
+        interrupted.filter(|one| one.is_refused).count()
+    }
+
     /// How many late copies have keys that their primaries want, and still lack.
     pub fn unfinished_late_copies_count(&self) -> usize {
         self.merges.unfinished.iter().count()
