@@ -19,7 +19,6 @@
 use std::ops::Range;
 
 use fulmar_engine::ShareSet;
-use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
 use fulmar_protocol::command::{Argv, StagedArgument};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{
@@ -544,7 +543,8 @@ impl Transaction {
         self.queue.commands[self.executed_count - 1].spec.id
     }
 
-    /// False if memory might run out between its writes. A script alone has its own rule.
+    /// False if memory might run out between its writes. One that stores nothing new always runs, and a script alone has its
+    /// own rule.
     fn claim_memory(&mut self, shards: &mut dyn ShardSet, now: Now) -> bool {
         if !shards.budget().is_some_and(|budget| budget.needs_claims()) {
             return true;
@@ -562,7 +562,9 @@ impl Transaction {
         if !{ writes }
             .any(|spec| spec.flags.contains(Flags::DENY_OOM) || spec.scope == Scope::Script)
         {
-            return self.claim_for_draining(shards, now);
+            let budget = shards.budget().filter(|budget| budget.is_full()).cloned();
+            self.claim = budget.and_then(|budget| budget.claim(Writes::Draining, shards));
+            return true;
         }
         let lengths = self
             .queue
@@ -574,68 +576,28 @@ impl Transaction {
         self.claim.is_some() && self.chains.iter().all(Option::is_some)
     }
 
-    /// The same for writes that Redis allows on a full server. They always run if only the first may need memory, since the
-    /// others are skipped if that fails.
-    fn claim_for_draining(&mut self, shards: &mut dyn ShardSet, now: Now) -> bool {
-        let Some(budget) = shards.budget().cloned() else {
-            return true;
-        };
-        let (mut lengths, mut has_grown, mut may_tear) = (Vec::new(), false, false);
-        if (self.queue.commands.iter()).any(|queued| queued.spec.may_grow()) {
-            for (index, (database, spec, args)) in self.queued_writes(shards.database()).enumerate()
-            {
-                let grown = grown_bytes(spec, &args, database, &mut Keyspace::new(shards, now));
-                // Such a write may change what the later ones find.
-                has_grown |= grown.is_some() || spec.name == "swapdb";
-                may_tear |= index > 0 && has_grown && spec.may_grow();
-                lengths.extend(grown);
-            }
-        }
-        if may_tear {
-            let shares = self.written_shares(shards);
-            if budget.may_refuse(shares) {
-                let writes = Writes::Freeing(budget.bytes_to_store(lengths.into_iter()));
-                self.claim = budget.claim_in(shares, writes, shards);
-                return self.claim.is_some();
-            }
-        }
-        if budget.is_full() {
-            self.claim = budget.claim(Writes::Draining, shards);
-        }
-        true
-    }
-
-    fn written_shares(&self, shards: &dyn ShardSet) -> ShareSet {
+    fn written_shares(&self, shards: &mut dyn ShardSet) -> ShareSet {
+        let (mut shares, mut database) = (ShareSet::EMPTY, shards.database());
         let Some(all) = shards
             .budget()
             .filter(|budget| budget.has_refusing_shares())
             .map(|budget| budget.shares())
         else {
-            return ShareSet::EMPTY;
+            return shares;
         };
-        let mut shares = ShareSet::EMPTY;
-        for (database, spec, args) in self.queued_writes(shards.database()) {
-            shares = spec
-                .stored_keys_in(&args)
-                .map(|key| all.of_key(database, key))
-                .fold(shares, ShareSet::with);
-        }
-        shares
-    }
-
-    /// The queued writes, each with its database if the transaction begins in this one.
-    fn queued_writes(
-        &self,
-        mut database: Database,
-    ) -> impl Iterator<Item = (Database, &'static CommandSpec, Vec<&[u8]>)> {
-        self.commands().filter_map(move |(spec, args)| {
-            if let Handler::Server(parse) = spec.handler
+        for (spec, args) in self.commands() {
+            if spec.is_write() {
+                shares = spec
+                    .stored_keys_in(&args)
+                    .map(|key| all.of_key(database, key))
+                    .fold(shares, ShareSet::with);
+            } else if let Handler::Server(parse) = spec.handler
                 && let Ok(ConnectionCommand::Select { index }) = parse(&args)
             {
                 database = u8::try_from(index).map_or(database, Database);
             }
-            spec.is_write().then_some((database, spec, args))
-        })
+        }
+        shares
     }
 
     fn is_dirty(&self, shards: &mut dyn ShardSet, now: Now) -> bool {
@@ -749,30 +711,6 @@ impl Transaction {
         self.has_shortage = false;
         self.queue = Queue::default();
     }
-}
-
-/// About the length of the item that a write which stores nothing new would allocate now; `None` if it needs no memory.
-fn grown_bytes(
-    spec: &CommandSpec,
-    args: &[&[u8]],
-    database: Database,
-    keys: &mut Keyspace<'_>,
-) -> Option<usize> {
-    if !spec.may_grow() {
-        return None;
-    }
-    let (bytes, has_deadline) = (spec.keys_in(args))
-        .filter_map(|key| keys.copied_bytes(database, key))
-        .max()?;
-    // Only the first deadline changes an item's size, and the removal of one.
-    let needs_memory = match (spec.name, args.len()) {
-        ("getex", 2) => false,
-        ("getex", 3) | ("persist", _) => has_deadline,
-        ("getex", _) => !has_deadline,
-        _ if spec.is_expire() => !has_deadline,
-        _ => return Some(bytes + args.iter().map(|arg| arg.len()).sum::<usize>()),
-    };
-    needs_memory.then_some(bytes.min(INLINE_ITEM_BYTES_MAX))
 }
 
 /// Whether a command can be executed without its connection.

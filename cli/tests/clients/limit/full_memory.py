@@ -81,27 +81,6 @@ def refused_whole_or_run_whole(context):
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
-def renames_and_ttls_are_refused_whole_or_run_whole(context):
-    def execute(*commands):
-        return pipeline(link, [("MULTI",), *commands, ("EXEC",)])[-1]
-
-    with context.serve(max_memory="16MiB", eviction="noeviction") as server, Connection(server.port) as link:
-        link.ok("SET", "lease", 1, "EX", 900)
-        fill_with_numbers(link)
-        for first in range(30_000, 80_000, 100):
-            renames = [("RENAME", n, f"{n:0300}") for n in range(first + 1, first + 50)]
-            reply = execute(("DEL", first), *renames, *[("EXPIRE", n, 900) for n in range(first + 50, first + 100)])
-            if isinstance(reply, ErrorReply):
-                break
-            require(not any(isinstance(one, ErrorReply) for one in reply), f"it is torn: {reply[-1]}")
-        require(first > 30_000 and "EXECABORT" in reply, f"some run, and then one is refused: {reply}")
-        require(link.ok("EXISTS", first, first + 1) == 2, "the refused one has written")
-        use_up_reserve(link)
-        reply = execute(("DEL", first), ("EXPIRE", "lease", 800), ("RENAME", "missing", "other"), ("UNLINK", first + 1))
-        require(reply[:2] + reply[3:] == [1, 1, 1], f"what needs no memory always runs: {reply}")
-
-
-@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def a_script_alone_in_a_transaction_leaves_half_of_the_reserve(context):
     with context.serve(max_memory="16MiB", eviction="noeviction") as server, Connection(server.port) as link:
         fill(link, 20 << 20)

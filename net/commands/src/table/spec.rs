@@ -157,25 +157,6 @@ impl CommandSpec {
         self.flags.contains(Flags::WRITE) && !self.flags.contains(Flags::DENY_OOM)
     }
 
-    /// Whether it is such a write, but may need memory for a key that exists.
-    pub fn may_grow(&self) -> bool {
-        self.is_expire()
-            || matches!(
-                self.name,
-                "getex" | "persist" | "rename" | "renamenx" | "move" | "smove"
-            )
-            || matches!(
-                self.name,
-                "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" | "hpersist" | "hgetex"
-            )
-            || matches!(self.name, "xreadgroup" | "xclaim" | "xautoclaim")
-    }
-
-    /// Whether it is EXPIRE or one of its variants.
-    pub(crate) fn is_expire(&self) -> bool {
-        matches!(self.name, "expire" | "pexpire" | "expireat" | "pexpireat")
-    }
-
     /// Whether it takes an element from one list to another, as the workers of queues do.
     pub fn moves_element(&self) -> bool {
         matches!(self.name, "lmove" | "blmove" | "rpoplpush" | "brpoplpush")

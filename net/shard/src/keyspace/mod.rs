@@ -264,21 +264,6 @@ impl<'s> Keyspace<'s> {
         self.claim(shares, args.iter().map(|arg| arg.len()))
     }
 
-    /// The bytes that are copied if a key's item gets another header, and whether it has a deadline; `None` if the key is
-    /// missing. A long value or a tree is not copied. This is no use of the key.
-    pub fn copied_bytes(&mut self, database: Database, key: &[u8]) -> Option<(usize, bool)> {
-        let (shard, key) = self.shards.locate(key);
-        let (cache, key) = (&shard.cache, key.in_database(database));
-        let item = cache.peek(&key, self.now.time)?;
-        let is_copied = item.collection().is_some_and(|one| one.is_packed())
-            || item.string().is_some_and(|one| one.len() < PAGE_BYTES / 2);
-        let bytes = match is_copied {
-            true => cache.footprint(&key, self.now.time)?,
-            false => key.bytes().len(),
-        };
-        Some((bytes, item.deadline().is_some()))
-    }
-
     /// Gives another key the value and the deadline of `from`, which is deleted if there is an event for its leaving.
     /// False if `from` is missing, or if the other exists and is not to be replaced. `None` after a step of a large
     /// collection: the command must not reply, and is executed again.

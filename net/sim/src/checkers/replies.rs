@@ -21,8 +21,6 @@ pub(crate) struct Traits {
     pub(crate) stores: bool,
     /// It stores nothing new, but its item may need another chunk.
     pub(crate) needs_reserve: bool,
-    /// It stores nothing new, but a full node may refuse a transaction for it.
-    pub(crate) may_grow: bool,
     /// Its reply may be longer than all memory.
     pub(crate) asks_too_much: bool,
     /// It may write and reply with more than a receipt holds.
@@ -189,14 +187,7 @@ pub(crate) fn check_errors(
                 && has_several_slots(case)
                 && (traits.follows_map || !timeline.setup.is_one_server())
         }
-        (_, Some("EXECABORT")) => {
-            traits.is_aborted
-                || is_full()
-                || excuse(
-                    Excuse::FullMemory,
-                    traits.may_grow && timeline.was_full(case),
-                )
-        }
+        (_, Some("EXECABORT")) => traits.is_aborted || is_full(),
         _ => true,
     };
     require(has_reason, || {

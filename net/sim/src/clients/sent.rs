@@ -40,7 +40,6 @@ impl Mode {
         if let Some(before) = &self.transaction {
             sent.add_keys(before);
             sent.traits.stores |= before.traits.stores;
-            sent.traits.may_grow |= before.traits.may_grow;
             sent.traits.may_take_much |= before.traits.may_take_much;
             sent.traits.is_watching |= before.traits.is_watching;
         }
@@ -80,7 +79,6 @@ impl Sent {
             traits: Traits {
                 stores,
                 needs_reserve: matches!(args[..], [b"GETEX", _, b"EX", _] | [b"RENAME", ..]),
-                may_grow: spec.is_some_and(|spec| spec.may_grow()),
                 may_take_much: spec.is_some_and(|spec| {
                     spec.is_on_data() && spec.returns_data(&args) && spec.blocks.is_none()
                 }),
