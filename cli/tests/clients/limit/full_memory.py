@@ -102,6 +102,24 @@ def swaps_with_empty_databases_stay_within_the_limit(context):
         wait_until(lambda: used_memory(link) <= 32 << 20, 2, "the memory is within the limit")
 
 
+@check(timeout=60, shards=(1,), only="fulmar")
+def workers_go_on_when_pending_entries_have_used_up_the_reserve(context):
+    """Their transaction must run, although its second write needs memory."""
+    read = ("XREADGROUP", "GROUP", "group", "worker", "COUNT", 100, "STREAMS", "stream", ">")
+    with context.serve(max_memory="8MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        link.ok("XGROUP", "CREATE", "stream", "group", "$", "MKSTREAM")
+        for first in range(1, 30_000, 1_000):
+            pipeline(link, [("XADD", "stream", n, "job", "x") for n in range(first, first + 1_000)])
+        fill_with_numbers(link)
+        while isinstance(reply := link.call(*read), list):
+            pass
+        require(isinstance(reply, ErrorReply), "the reserve is not used up")
+        for first in range(1, 3_000, 200):
+            replies = pipeline(link, [("MULTI",), ("XACK", "stream", "group", *range(first, first + 200)), read, ("EXEC",)])[-1]
+            require(replies[0] == 200, f"nothing is acknowledged: {replies}")
+        require(isinstance(replies[1], list), f"no entries are delivered: {replies[1]}")
+
+
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def a_swap_stays_within_the_limit_when_the_reserve_is_used_up(context):
     with context.serve(max_memory="16MiB", eviction="noeviction", snapshot_dir=tempfile.mkdtemp()) as server:
