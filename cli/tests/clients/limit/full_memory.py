@@ -39,8 +39,8 @@ def fill_with_numbers(link):
 def use_up_reserve(link):
     """Gives those keys longer names, and then TTLs, far beyond the first refusal."""
     for command_of in (lambda key: ("RENAME", key, f"{key:0300}"), lambda key: ("EXPIRE", key, 900)):
-        for first in range(0, 30_000, 200):
-            pipeline(link, [command_of(key) for key in range(first, first + 200)])
+        replies = [reply for first in range(0, 30_000, 200) for reply in pipeline(link, list(map(command_of, range(first, first + 200))))]
+        require(any(isinstance(reply, ErrorReply) and "OOM" in reply for reply in replies), "the reserve is not used up")
 
 
 @check(timeout=120, dispatch=("borrow",), only="fulmar")
@@ -100,6 +100,19 @@ def swaps_with_empty_databases_stay_within_the_limit(context):
             link.ok("SWAPDB", 0, index)
         require(link.ok("DBSIZE") == count, "the keys are not back")
         wait_until(lambda: used_memory(link) <= 32 << 20, 2, "the memory is within the limit")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_script_that_has_begun_renames_for_as_long_as_it_can_store(context):
+    script = """for count = 1, 1e5 do
+            if redis.pcall('SET', 'new' .. count, ARGV[1]).err then return 'SET' end
+            if redis.pcall('RENAME', 'a', 'ab').err or redis.pcall('RENAME', 'ab', 'a').err then return 'RENAME' end
+        end"""
+    with context.serve(max_memory="16MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        link.ok("MSET", "a", 1, "b", 1)
+        fill_with_numbers(link)
+        reply = link.call("EVAL", script, 0, os.urandom(3_000))
+        require(reply == b"SET", f"the first to fail: {reply}")
 
 
 @check(timeout=60, shards=(1,), only="fulmar")

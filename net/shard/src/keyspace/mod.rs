@@ -288,7 +288,7 @@ impl<'s> Keyspace<'s> {
         let lacks_room = may_grow
             && budget
                 .as_ref()
-                .is_some_and(|one| one.is_exceeded(self.shards));
+                .is_some_and(|one| one.is_exceeded(target.index(), self.shards));
         let shard = self.shards.at(source);
         let item = match is_in_steps {
             true => shard.cache.peek(&key, self.now.time),

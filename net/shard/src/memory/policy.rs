@@ -660,9 +660,9 @@ impl Budget {
             || !self.is_claimed(held) && !self.admits(Writes::Storing(0), shares, held)
     }
 
-    /// Whether the items alone reach into the margin, and can give nothing back now.
-    pub(crate) fn is_exceeded(&self, held: &mut dyn Held) -> bool {
-        let usable_bytes = self.reserve_bytes() - self.margin_bytes();
+    /// Whether the items alone take more than the present writes of a shard may use, and can give nothing back now.
+    pub(crate) fn is_exceeded(&self, place: usize, held: &mut dyn Held) -> bool {
+        let usable_bytes = self.reserve_bytes() - self.withheld_bytes(place);
         let least = usable_bytes + self.passing_bytes() + self.claimed.load(Relaxed);
         self.needs_claims()
             && (self.make_room(-least.cast_signed(), PAGES_PER_STEP, held))
@@ -685,6 +685,14 @@ impl Budget {
         (bytes / MARGIN_DIVISOR)
             .max(MARGIN_BYTES_MIN)
             .min(bytes / 4)
+    }
+
+    /// The part of the reserve that the present writes of a shard don't get even with a claim.
+    pub(super) fn withheld_bytes(&self, place: usize) -> usize {
+        match self.admitted_claims[place].load(Relaxed) {
+            0 => self.margin_bytes(),
+            _ => 0,
+        }
     }
 
     /// Whether the items take more than half of the reserve.

@@ -309,10 +309,9 @@ impl Supply for ShardSupply {
         if budget.take_credit(self.place, bytes) {
             return bytes;
         }
-        let is_admitted = budget.admitted_claims[self.place].load(Relaxed) > 0;
         let floor = match need {
-            _ if need == Need::Minimum || is_admitted => 0,
-            _ if self.has_claim() => budget.margin_bytes().cast_signed(),
+            Need::Minimum => 0,
+            _ if self.has_claim() => budget.withheld_bytes(self.place).cast_signed(),
             Need::Loan => floor - (budget.reserve_bytes() / 4).cast_signed(),
             _ => floor,
         };
