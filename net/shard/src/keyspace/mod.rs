@@ -307,14 +307,15 @@ impl<'s> Keyspace<'s> {
         let old_share = shard.cache.share_of(&key);
         let share = self.shards.at(target.index()).cache.share_of(&to.1);
         let (shares, stays_in_share) = (ShareSet::EMPTY.with(share), share == old_share);
-        let entering_bytes = (!is_in_steps && !stays_in_share)
+        let entering_bytes = (begins_move && !stays_in_share)
             .then(|| self.shards.at(source).cache.footprint(&key, self.now.time))
             .flatten();
         if !replaces && self.entry_at(to).exists() {
             return Ok(Some(false));
         }
-        if let Some(bytes) = entering_bytes {
-            self.entry_at(to).require_room_for(bytes.max(len))?;
+        // A collection's size is only an estimate, so this holds for strings alone.
+        if !stays_in_share {
+            self.entry_at(to).require_room_for(len)?;
         }
         let mut admits = |bytes| {
             (budget.as_ref())
