@@ -58,7 +58,10 @@ class Application:
         (last, confirmed_at), version = self.pages[number], int(text.split(b" ", 2)[1])
         require(text == text_of(number, version), f"page {number} is damaged")
         may_be_lost = confirmed_at is None or any(abs(at - confirmed_at) < LOSS_SECONDS for at in self.kills)
-        require(version == last or version < last and may_be_lost, f"page {number} has version {version}, not {last}")
+        if version != last and not (version < last and may_be_lost):
+            # A stall explains a failover that no operation has caused.
+            stalls = [f"\n{node}: {line[:100]}" for node in self.cluster.nodes for line in node.log_lines("has stalled")[-5:]]
+            require(False, f"page {number} has version {version}, not {last}; the last stalls: {''.join(stalls) or 'none'}")
 
     def step(self, link):
         numbers = [int(KEYS_COUNT * self.rng.random() ** 4) for _ in range(60)]
@@ -146,8 +149,6 @@ def all_stays_right_and_level(context):
                 samples.append(measure(cluster, application, 20 if context.long else 3))
         finally:
             application.is_ending.set()
-            # A stall explains a failover that no operation has caused.
-            context.note("".join(f"\n{node}: {line}" for node in cluster.nodes for line in node.log_lines("has stalled")) or "no node has stalled")
         load.result()
         third = len(samples) // 3
         context.note(f"{application.requests} requests, {len(samples)} operations, {len(application.kills)} of them kills")
