@@ -20,7 +20,7 @@ const DOUBLINGS_MAX: u32 = 6;
 const SILENT_MS: u64 = 3_000;
 /// or that has finished no merge for this long.
 const STUCK_MS: u64 = 30_000;
-/// The same if all its merges wait for room. They have tried again by then, and only clients can still make room.
+/// The same if all its merges wait for room, which only clients can still make.
 const FULL_MS: u64 = 1_500;
 
 /// This node's step-down, and those of others.
