@@ -12,7 +12,7 @@ use crate::tool::FAILED;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// RESP address of the server [default: that of a server started with the same environment variables]
+    /// RESP address of the server [default: the address that fulmar serve would use with the same environment variables]
     #[arg(long, value_name = "HOST:PORT")]
     node: Option<String>,
     /// Also fail while a cluster node is not ready for clients, like /-/readyz

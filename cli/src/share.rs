@@ -15,11 +15,11 @@ const REPLY_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Subcommand)]
 pub(crate) enum Action {
-    /// Add a share on all nodes, or replace its whole rule.
+    /// Add a share on all nodes, or replace all the settings of an existing share.
     Set(Rule),
     /// List the shares, with their statistics on one node.
     List(Target),
-    /// Remove a share's rule on all nodes; its keys stay. Exit with 1 if there is none.
+    /// Remove a share on all nodes, but keep its keys. Exit with 1 if there is no such share.
     Del {
         /// Name of the share
         name: String,

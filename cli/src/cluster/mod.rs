@@ -32,7 +32,7 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Compare the digests of the reachable copies of every range; exit with 1 if any differ or can't be compared
+    /// Compare checksums of the reachable copies of every range; exit with 1 if any differ or can't be compared
     Verify {
         #[command(flatten)]
         target: Target,

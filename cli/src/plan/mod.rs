@@ -54,7 +54,7 @@ pub(crate) struct Arguments {
     /// Total memory available to Fulmar on each node
     #[arg(long, value_name = "SIZE", default_value = "64GiB")]
     node_memory: Size,
-    /// Flash available to Fulmar on each node, for cold values
+    /// Flash available to Fulmar on each node, for rarely used values
     #[arg(long, value_name = "SIZE")]
     node_flash: Option<Size>,
     /// With --node-flash: fraction of reads that are served from flash, from 0 to 1

@@ -9,8 +9,8 @@ use fulmar_protocol::command::glob;
 const HEAD: &str = "\
 # Commands
 
-A command without a note answers as in Redis, within the [general differences](differences.md), which also list the missing commands.
-`[ ]` is optional, `( | )` a choice, and `...` repeats. In a cost, N is the number of a key's elements unless it says otherwise.
+A command without a note behaves as in Redis, apart from the [general differences](differences.md). That page also lists the missing commands. [Concepts](../concepts.md) explains terms such as *shard* and *range*.
+In the syntax, `[ ]` marks an optional part, `( | )` a choice, and `...` a part that can be repeated. In the column *cost*, N is the number of the key's elements, unless stated otherwise.
 The column *rights* lists ACL categories. There, *like X* means that an ACL rule for the command X also applies to this command, unless a rule names this command itself.
 
 The column *spread* says where a command runs when a [plain client](differences.md#plain-clients) sends it to a cluster with the layout `spread`:
@@ -18,10 +18,11 @@ The column *spread* says where a command runs when a [plain client](differences.
 | word | the command is executed |
 |---|---|
 | key | at its key's node |
-| one node | only if its keys are on one node, which a common `{hash tag}` ensures; without one it works or gets `CROSSSLOT` by chance |
+| one node | only if its keys are on one node, which a common `{hash tag}` ensures; if they happen to be on different nodes, it gets `CROSSSLOT` |
 | any keys | at the nodes of its keys, atomically at each |
 | all nodes | at every node |
-| here | at the node that is asked, unless a note says otherwise |
+| here | at the node that the client is connected to, unless a note says otherwise |
+| never | nowhere, since a spread cluster has only database 0 |
 ";
 
 /// Paragraphs whose first line has patterns of names.

@@ -52,10 +52,11 @@ fn tools() {
     let target = Target::augment_args(Command::new("target"));
     let mut text = String::from(
         "# Tools\n\n\
-        The subcommands of `fulmar`; `serve` has [its own page](settings.md). They exit with 0 on success, 1 if the check or operation\n\
+        This page lists the subcommands of `fulmar`, except `serve`, which has [its own page](settings.md).\n\
+        The tools exit with 0 on success, 1 if the check or operation\n\
         failed, 2 for invalid arguments, 3 after an error such as an unreachable node, and 130 if Ctrl-C interrupts their work.\n\
-        Ctrl-C does not stop what a cluster has begun.\n\n\
-        ## Connecting\n\nAll tools that talk to a server take these:\n",
+        Ctrl-C ends only the tool: an operation that the cluster has already begun, such as a drain or a rebalance, continues.\n\n\
+        ## Connecting\n\nAll tools that talk to a server take these arguments:\n",
     );
     text += &page::flags(target.get_arguments());
     add_tools("fulmar", &Arguments::command(), &target, &mut text);

@@ -17,12 +17,16 @@ ONCE = {"shards": (1,), "only": "fulmar"}
 METRICS_HEAD = f"""{GENERATED} by `FULMAR_WRITE_DOCS=1 cli/tests/clients/run.py manual.pages.metrics`. -->
 # Metrics
 
-`/-/metrics` on the HTTP port has one node's figures in OpenMetrics; see also the [alerts](../tasks/watch.md#alerts). Add up over `core`.
-Items count at primaries and replicas. `fulmar_cluster_*` needs a cluster, and `fulmar_snapshot_*` snapshots. A metric with labels appears once it has a value.
+`/-/metrics` on the HTTP port serves one node's metrics in the OpenMetrics format; see also the [alerts](../tasks/watch.md#alerts). A metric with the label `core` has one value for each core; add them up to get the node's total.
+`fulmar_cluster_*` metrics exist only in a cluster, and `fulmar_snapshot_*` metrics only if snapshots are on. Some metrics with labels, such as those for prefixes and hot keys, are absent until there is something to report.
+
+An *item* is a key with its value. A node counts the items that it holds as a replica too, so a sum over all nodes counts each copy.
+A *follower* is a node to which a primary sends its writes: a replica, or a node whose copy is still being filled. The *topology* is the cluster's record of its members and of which nodes hold each range.
+A *pattern* is a key name with `*` [in place of the parts that vary](../tasks/watch.md#what-fills-the-cache). [Concepts](../concepts.md) explains the other terms.
 
 - Hit ratio: `sum(rate(fulmar_hits_total[5m])) / sum(rate(fulmar_hits_total[5m]) + rate(fulmar_misses_total[5m]))`.
 - Memory in use: `sum(fulmar_memory_used_bytes) / sum(fulmar_memory_limit_bytes)`.
-- Replica lag: `max(fulmar_cluster_replication_lag_milliseconds)`. Primaries report it; `follower` is a node's id in `fulmar cluster status`.
+- Replica lag: `max(fulmar_cluster_replication_lag_milliseconds)`. Primaries report the lag; the label `follower` is the id of the lagging node, as shown by `fulmar cluster status`.
 
 | name | type | labels | meaning |
 |---|---|---|---|

@@ -33,7 +33,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("[CAPA name] [RDB-ONLY 1] [RDB-FILTER-ONLY FUNCTIONS]")
         .docs("3.0.0", "O(1)", "Announce a backup, as redis-cli --rdb does"),
     job(("sync", 1), Group::Server, SYNCS)
-        .docs("1.0.0", "O(all keys)", "Send that backup as an RDB file, and close the connection"),
+        .docs("1.0.0", "O(all keys)", "Send a backup as an RDB file, and close the connection"),
     server(("psync", -3), Group::Server, SYNCS, |_| Err(NO_REDIS_REPLICAS))
         .syntax("replication-id offset")
         .docs("2.8.0", "O(1)", "Fail with an error that names fulmar export"),

@@ -106,10 +106,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("5.0.0", "O(1)", "List the subcommands"),
     server(("cluster|adopt", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Adopt)))
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Make the branch of a side without a quorum a cluster of its own"),
+        .docs(FULMAR, "O(1)", "Turn a side of a partition that has no quorum into a separate cluster"),
     server(("cluster|branch", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Branch)))
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Let this node join a branch in the next 10 seconds, despite --minority refuse"),
+        .docs(FULMAR, "O(1)", "Let this node start serving in a minority in the next 10 seconds, despite --minority refuse"),
     server(("cluster|digest", -3), Group::Cluster, CLUSTER_OPERATOR.and(Flags::NO_MULTI),
         |args| Ok(Command::Cluster(ClusterCommand::Digest { ranges: &args[2..] })))
         .syntax("range...")

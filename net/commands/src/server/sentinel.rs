@@ -16,18 +16,18 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |args| Ok(Command::Sentinel(SentinelCommand::Address, Some(args[2]))))
         .syntax("name")
         .ruled_like(RULE)
-        .docs("2.8.4", "O(1)", "Get the address of a live node"),
+        .docs("2.8.4", "O(1)", "Get the address of the master"),
     server(("sentinel|master", 3), Group::Cluster, ALWAYS, |args| Ok(Command::Sentinel(SentinelCommand::Master, Some(args[2]))))
         .syntax("name")
         .ruled_like(RULE)
-        .docs("2.8.4", "O(1)", "Describe that node"),
+        .docs("2.8.4", "O(1)", "Describe the master"),
     server(("sentinel|masters", 2), Group::Cluster, ALWAYS, |_| Ok(Command::Sentinel(SentinelCommand::Master, None)))
         .ruled_like(RULE)
-        .docs("2.8.4", "O(names)", "Describe that node under each name"),
+        .docs("2.8.4", "O(names)", "Describe the master once for each of its names"),
     server(("sentinel|replicas", 3), Group::Cluster, ALWAYS, |args| Ok(Command::Sentinel(SentinelCommand::Replicas, Some(args[2]))))
         .syntax("name")
         .ruled_like(RULE)
-        .docs("5.0.0", "O(nodes)", "Describe the other nodes' ports for reads"),
+        .docs("5.0.0", "O(nodes)", "Describe the master's replicas"),
     server(("sentinel|slaves", 3), Group::Cluster, ALWAYS, |args| Ok(Command::Sentinel(SentinelCommand::Replicas, Some(args[2]))))
         .syntax("name")
         .ruled_like(RULE)

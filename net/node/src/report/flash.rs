@@ -43,22 +43,22 @@ pub(super) fn counters(disk: &DiskCounts, stats: &FlashStats) -> Figures<11> {
         ("demotions", "Values that went to flash", stats.demoted),
         (
             "reused",
-            "Values that went to flash without a write, since they were still there",
+            "Values that moved to flash without a disk write, because flash still had an earlier copy of them",
             stats.reused,
         ),
         (
             "compacted_bytes",
-            "Bytes that were written again to reclaim the dead space around them",
+            "Bytes of values that were rewritten in the flash file to reclaim the unused space around them",
             stats.moved_bytes,
         ),
         (
             "promotions",
-            "Values that came back into memory",
+            "Values that moved from flash back into memory",
             stats.promoted,
         ),
         (
             "skipped",
-            "Values evicted since the disk or its write limit took no more",
+            "Values evicted instead of moved to flash, because the disk or its write limit allowed no more writes",
             stats.skipped,
         ),
         ("read_bytes", "Bytes read from flash", disk.read_bytes),
@@ -69,12 +69,12 @@ pub(super) fn counters(disk: &DiskCounts, stats: &FlashStats) -> Figures<11> {
         ),
         (
             "memory_written_bytes",
-            "Bytes of the strings that were stored in memory, or came back into it",
+            "Bytes of strings written to memory, either by a command or when they moved back from flash",
             stats.memory_written_bytes,
         ),
         (
             "failed_reads",
-            "Reads from flash that failed, were late or found a bad record",
+            "Reads from flash that failed, took too long or found damaged data",
             disk.failed_reads,
         ),
         (

@@ -39,7 +39,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "forwards_retried",
-            "Commands forwarded again because their owner or a connection changed",
+            "Commands forwarded again because their key's primary, or a connection between nodes, changed",
             counts.forwards_retried,
         ),
         (
@@ -49,7 +49,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "hot_copy_reads",
-            "Reads of other nodes' hot keys answered here",
+            "Reads of other nodes' hot keys that this node answered from a cached reply",
             counts.hot_copy_reads,
         ),
         (
@@ -64,17 +64,17 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "divergences",
-            "Abandoned provisional branches that this node was part of",
+            "Times that this node served in a minority whose version of the data (its branch) was later discarded",
             counts.divergences,
         ),
         (
             "aborted_hand_overs",
-            "Primary handovers that timed out",
+            "Hand-overs (planned changes of primary) that timed out",
             counts.aborted_hand_overs,
         ),
         (
             "full_syncs",
-            "Ranges sent to a follower in a full sync",
+            "Times that this node began to send all the keys of a range to a follower, to fill its copy",
             replication.counts.full_syncs,
         ),
         (
@@ -84,37 +84,37 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "refused_batches",
-            "Replication batches from other nodes refused because the topology forbids them",
+            "Batches of replicated writes that this node refused because they conflicted with the topology, for example when the sender was no longer the primary",
             replication.counts.refused_batches,
         ),
         (
             "writes_behind",
-            "Writes that copies on this node knew they lacked when a failover promoted them",
+            "Writes that this node's replicas were known to be missing when a failover made them primaries",
             replication.counts.writes_behind,
         ),
         (
             "writes_given_up",
-            "Confirmed writes that the next primaries had not acknowledged when this node was deposed, or its partition healed",
+            "Writes that this node had confirmed to clients, but that the new primaries had not acknowledged when this node was replaced as primary or its partition healed",
             counts.writes_given_up,
         ),
         (
             "rolled_back_ranges",
-            "Ranges that went on here from an older or incomplete copy, such as a snapshot from before a crash",
+            "Ranges that this node resumed serving from an outdated or incomplete copy, such as a snapshot from before a crash",
             replication.counts.rolled_back_ranges,
         ),
         (
             "invalidated_keys",
-            "Cached values dropped here because a discarded write had deleted or replaced them",
+            "Cached values that this node dropped because they had been deleted or replaced by a write that the cluster later discarded, such as a minority's write",
             replication.counts.invalidated_keys,
         ),
         (
             "merged_keys",
-            "Keys that returning nodes have brought back to ranges that had gone on without them",
+            "Keys that this node restored from the data of a node that returned after the cluster had continued without it",
             replication.counts.merged_keys,
         ),
         (
             "unmerged_keys",
-            "Keys that this node could not bring back, since they were too old or had been written since",
+            "Keys that this node could not restore to the cluster when it returned, because they were too old or clients had written them in the meantime",
             replication.counts.unmerged_keys,
         ),
     ] {
@@ -131,7 +131,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         };
         detours.get_or_create(&label).set(1);
     }
-    let help = "1 if this node reaches the member through a relay node";
+    let help = "1 if this node reaches the member in the label node only through the member in the label relay";
     registry.register("detour", help, detours);
     let Some(view) = shared.views.current() else {
         return;
@@ -140,7 +140,11 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
     let heard = view.members().iter().filter(|member| member.is_heard());
     let shortage = Shortage::of(view.topology());
     for (name, help, value) in [
-        ("epoch", "Epoch of the topology", view.topology().epoch().0),
+        (
+            "epoch",
+            "Version number of the topology; it rises with each change",
+            view.topology().epoch().0,
+        ),
         (
             "members",
             "Members of the cluster",

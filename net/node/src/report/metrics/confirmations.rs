@@ -21,12 +21,12 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
     }
     registry.register(
         "confirmation_duration_seconds",
-        "How long replies about shares with CONFIRM have waited for the replicas",
+        "Time that replies waited for replicas to acknowledge writes, for keys in shares with CONFIRM replicas",
         waits,
     );
     registry.register(
         "confirmations_failed",
-        "Such replies that were replaced by an error",
+        "Replies that were replaced by an error because replicas did not confirm the writes, for keys in shares with CONFIRM replicas",
         ConstCounter::new(failed_count),
     );
 }

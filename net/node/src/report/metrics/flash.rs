@@ -26,7 +26,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
     }
     registry.register(
         "read_duration_seconds",
-        "Times of the reads from flash, with their waits in the queue",
+        "Duration of reads from flash, including the time that they waited in the queue",
         Histogram {
             durations: disk.reads,
             us: disk.read_us,

@@ -67,7 +67,7 @@ const TOTALS: [(&str, &str, Read); 26] = [
     ),
     (
         "accepts_failed",
-        "Failed accepts, usually because file descriptors ran out",
+        "Failed attempts to accept a connection, usually because file descriptors ran out",
         |handle, _| count(handle, |c| &c.accepts_failed),
     ),
     ("received_bytes", "Bytes received", |handle, _| {
@@ -78,32 +78,32 @@ const TOTALS: [(&str, &str, Read); 26] = [
     }),
     (
         "buffers_exhausted",
-        "Receives that found no buffer",
+        "Reads from a socket that had to wait because all the core's receive buffers were in use",
         |handle, _| count(handle, |c| &c.buffers_exhausted),
     ),
     (
         "borrows",
-        "Commands executed in place on another core's shard",
+        "Commands that this core executed itself on another core's shard, by borrowing (briefly locking) that shard",
         |handle, _| count(handle, |c| &c.borrows),
     ),
     (
         "borrows_failed",
-        "Times another core's shard was busy and could not be borrowed",
+        "Times that this core could not borrow (briefly lock) another core's shard, because the shard was busy",
         |handle, _| count(handle, |c| &c.borrows_failed),
     ),
     (
         "split_commands",
-        "Commands and transactions that were executed shard by shard",
+        "Commands and transactions on the keys of several busy shards that were split into one part for each shard",
         |handle, _| count(handle, |c| &c.split_commands),
     ),
     (
         "own_hot_copy_reads",
-        "Reads of this node's hot keys that were answered without their shards",
+        "Reads of this node's own hot keys that were answered from a cached reply, without using the key's shard",
         |handle, _| count(handle, |c| &c.own_copy_reads),
     ),
     (
         "combined_increments",
-        "Increments of hot counters that were forwarded or executed together with others",
+        "Increments of hot counters that were combined with other increments into one command",
         |handle, _| {
             count(handle, |c| &c.combined_in_batches) + count(handle, |c| &c.forwards_combined)
         },
@@ -118,12 +118,14 @@ const TOTALS: [(&str, &str, Read); 26] = [
         "Commands sent to other cores in batches",
         |handle, _| count(handle, |c| &c.commands_by_message),
     ),
-    ("doorbells", "Sleeping cores woken", |handle, _| {
-        count(handle, |c| &c.doorbells)
-    }),
+    (
+        "doorbells",
+        "Times that this core woke another core that was sleeping",
+        |handle, _| count(handle, |c| &c.doorbells),
+    ),
     (
         "delayed_commands",
-        "Commands that waited for the rates of their users",
+        "Commands that were delayed because their ACL user had exceeded a rate limit",
         |handle, _| count(handle, |c| &c.delayed_commands),
     ),
     ("hits", "Reads that found their key", |_, stats| stats.hits),
@@ -136,7 +138,7 @@ const TOTALS: [(&str, &str, Read); 26] = [
     }),
     (
         "evicted_early_items",
-        "Items evicted early because their page was needed; included in evicted_items",
+        "Items evicted ahead of their turn, because their 64 KiB memory page had to be emptied and there was no room to move them; included in fulmar_evicted_items_total",
         |_, stats| stats.evicted_early,
     ),
     ("expired_items", "Items that expired", |_, stats| {
@@ -150,12 +152,12 @@ const TOTALS: [(&str, &str, Read); 26] = [
     }),
     (
         "flushed_items",
-        "Items dropped by a flush, or with this node's copy of a range",
+        "Items removed by a flush such as FLUSHALL, or because this node dropped its copy of their range",
         |_, stats| stats.flushed,
     ),
     (
         "pages_given_up",
-        "Pages emptied for another size class, or to stay below the memory limit",
+        "Memory pages of 64 KiB that were emptied to hold items of another size, or to stay below the memory limit",
         |_, stats| stats.pages_given_up,
     ),
 ];
@@ -164,7 +166,7 @@ const TOTALS: [(&str, &str, Read); 26] = [
 const LEVELS: [(&str, &str, Read); 15] = [
     (
         "memory_used_bytes",
-        "Memory of items, index, dictionaries and buffers; its sum is used_memory in INFO",
+        "Memory used by items, the index of keys, compression dictionaries and buffers; the sum over all cores is used_memory in INFO",
         |_, stats| super::info::used_bytes(stats),
     ),
     ("items", "Items held", |_, stats| stats.items),
@@ -191,7 +193,7 @@ const LEVELS: [(&str, &str, Read); 15] = [
     ),
     (
         "compression_bytes",
-        "Memory of dictionaries and for compressing",
+        "Memory used by compression dictionaries and as working space for compression",
         |_, stats| stats.compression_bytes,
     ),
     (
@@ -201,12 +203,12 @@ const LEVELS: [(&str, &str, Read); 15] = [
     ),
     (
         "pages_in_use",
-        "Pages of 64 KiB that hold items",
+        "Memory pages of 64 KiB that hold items",
         |_, stats| stats.pages_in_use,
     ),
     (
         "pages",
-        "Pages of 64 KiB that may hold items now",
+        "Memory pages of 64 KiB that the memory limit currently allows for items, whether in use or free",
         |_, stats| stats.pages_total,
     ),
     // The same under an older name, which looks like that of a counter. It will be removed in the next major
@@ -216,9 +218,11 @@ const LEVELS: [(&str, &str, Read); 15] = [
         "An older name of fulmar_pages",
         |_, stats| stats.pages_total,
     ),
-    ("index_bytes", "Memory of the index", |_, stats| {
-        stats.index_bytes
-    }),
+    (
+        "index_bytes",
+        "Memory used by the index, the hash table in which keys are looked up",
+        |_, stats| stats.index_bytes,
+    ),
     (
         "leased_bytes",
         "Bytes of values being sent directly from cache memory",
@@ -309,7 +313,7 @@ fn register_buffers(process: &Process, registry: &mut Registry) {
     }
     registry.register(
         "buffer_bytes",
-        "Memory of buffers that counts towards the limit",
+        "Memory used by buffers that count towards the memory limit; the label account says what they are for",
         buffers,
     );
 }
@@ -356,7 +360,7 @@ fn register_hot_keys(process: &Process, user: Option<&User>, registry: &mut Regi
     }
     registry.register(
         "hot_key_reads",
-        "Reads per second of a hot key; outside database 0 it has the label db",
+        "Reads per second of a hot key; for a key outside database 0, the extra label db gives its database",
         reads,
     );
     registry.register("hot_key_writes", "Writes per second of a hot key", writes);

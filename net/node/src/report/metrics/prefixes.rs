@@ -25,37 +25,37 @@ pub(super) fn register(process: &Process, user: Option<&User>, registry: &mut Re
     for (name, help, figure) in [
         (
             "prefix_bytes",
-            "Estimated memory of the keys with a pattern",
+            "Estimated memory of the keys that match the pattern in the label prefix",
             Figure::Bytes,
         ),
         (
             "prefix_saved_bytes",
-            "Estimated memory that compression saves for the keys with a pattern",
+            "Estimated memory that compression saves for the keys that match the pattern in the label prefix",
             Figure::Saved,
         ),
         (
             "prefix_keys",
-            "Estimated number of keys with a pattern",
+            "Estimated number of keys that match the pattern in the label prefix",
             Figure::Keys,
         ),
         (
             "prefix_reads",
-            "Reads per second of keys with a pattern",
+            "Reads per second of keys that match the pattern in the label prefix",
             Figure::Reads,
         ),
         (
             "prefix_hits",
-            "Hits per second on keys with a pattern",
+            "Hits per second on keys that match the pattern in the label prefix",
             Figure::Hits,
         ),
         (
             "prefix_writes",
-            "Writes per second of keys with a pattern",
+            "Writes per second of keys that match the pattern in the label prefix",
             Figure::Writes,
         ),
         (
             "prefix_evictions",
-            "Evictions per second of keys with a pattern",
+            "Evictions per second of keys that match the pattern in the label prefix",
             Figure::Evictions,
         ),
     ] {
@@ -74,7 +74,7 @@ pub(super) fn register(process: &Process, user: Option<&User>, registry: &mut Re
     }
     registry.register(
         "estimated_hit_ratio",
-        "The hit ratio with a multiple of the memory",
+        "Estimated hit ratio if the node's memory were multiplied by the factor in the label memory",
         curve,
     );
 }

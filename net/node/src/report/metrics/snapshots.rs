@@ -33,7 +33,7 @@ pub(super) fn register(stats: &Persistence, registry: &mut Registry) {
         ),
         (
             "timestamp_seconds",
-            "Last time at which the snapshot had all data, or else that of the start",
+            "Unix time at which the newest snapshot was last known to be up to date; without a snapshot, the time at which the server started",
             seconds(stats.saved_unix_ms),
         ),
         (
