@@ -79,7 +79,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
     let called = called.filter(|(_, one)| one.durations.count() > 0);
     registry.register(
         "command_duration_seconds",
-        "Command durations; for fast commands, only one call in 16 is timed, and it counts as 16 calls",
+        "Command durations; for single-key and @fast commands, only one call in 16 is timed, and it counts as 16 calls",
         Histograms(called.collect()),
     );
 }
