@@ -44,7 +44,7 @@ excuses! {
     FullDisk: "tasks/back-up.md", "Each failure is logged with its cause, and the previous snapshot stays.";
     Unavailable: "reference/differences.md", "If the command has not reached its keys after 3 s, it gets `TRYAGAIN`.";
     SlowHandOver: "internals/cluster.md", "clients get TRYAGAIN within 3 s while the pause continues";
-    MovingKeys: "reference/commands.md", "transaction it gets `TRYAGAIN` if the topology changes meanwhile";
+    MovingKeys: "reference/commands.md", "it gets `TRYAGAIN` if nodes join or leave, or ranges move, while the transaction runs";
     UnknownOutcome: "internals/cluster.md", "no primary of its range can be reached within its 3 s";
     PartialWrite: "reference/differences.md", "also gets `ERR outcome is unknown` if only some of those nodes execute it";
     Overtaken: "internals/cluster.md", "If its client has meanwhile written to the same key, it fails instead";
