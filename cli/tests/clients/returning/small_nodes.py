@@ -309,7 +309,7 @@ def a_successor_without_room_lets_clients_make_room(context):
 @check(timeout=150, shards=(1,), only="fulmar")
 def deletions_make_room_after_an_interrupted_merge(context):
     """The successor forgets a merge after 10 s of silence."""
-    with full_successor(context, "{one range}", 2_500, 3_000) as (cluster, old, new):
+    with full_successor(context, "{one range}", 2_500, 3_000) as (cluster, old, _):
         large, small, _ = cluster.nodes
         large.start()
         wait_until(lambda: small.log_lines("leaves its ranges"), 30, "it steps down", 0.02)
