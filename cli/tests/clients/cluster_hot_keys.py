@@ -144,6 +144,7 @@ def no_node_is_loaded_alone(context):
             else:
                 require(answered_by_copies(links) == 0, "copies answer without a lease")
             if context.long:
+                note_down("only hot", links, 1.0)
                 owner = cluster.slots()[slot_of(HOT)]
                 link = links[cluster.nodes.index(owner)]
                 note_down("MOVED", [link], 1.0)
@@ -162,7 +163,8 @@ def no_node_is_loaded_alone(context):
     context.target(busiest <= SHARE_MAX, f"a node has {busiest:.2f} times its share of uniform keys")
     if context.long:
         require(costs["hot", 250] <= costs["uniform", 250], f"dearer than uniform keys: {costs}")
-        require(costs["hot", 250] < costs["hot", 0], f"copies save nothing: {costs}")
+        # A batch with any other key needs a round trip anyway, so its saving is less than the noise between two clusters.
+        require(costs["only hot", 250] < 0.75 * costs["only hot", 0], f"copies save little: {costs}")
 
 
 class LibraryLoad:
