@@ -92,16 +92,17 @@ def a_full_share_renames_a_value_that_exceeds_its_reserve(context):
 
 
 @check(timeout=60, **ONCE)
-def a_string_that_can_never_fit_a_share_evicts_nothing_there(context):
+def a_value_that_can_never_fit_a_share_evicts_nothing_there(context):
     with context.serve(max_memory="96MiB", shares="pages PREFIX page: MAX 8mb") as server, Connection(server.port) as link:
         send_all(link, (("SET", f"page:{number}", random.randbytes(4_000)) for number in range(1_500)))
         link.ok("SET", "string", random.randbytes(10 * MIB))
-        for command in ("RENAME", "COPY"):
-            reply, count = link.call(command, "string", "page:large"), link.ok("DBSIZE")
-            require(isinstance(reply, ErrorReply) and "OOM" in reply and count == 1_501, f"{command}: {reply}, and {count} keys are left")
+        send_all(link, (("RPUSH", "list", random.randbytes(1_000)) for _ in range(10_000)))
+        for command in itertools.product(("RENAME", "COPY"), ("string", "list"), ("page:large",)):
+            reply, count = link.call(*command), link.ok("DBSIZE")
+            require(isinstance(reply, ErrorReply) and "OOM" in reply and count == 1_502, f"{command}: {reply}, and {count} keys are left")
         # Its first element makes it seem larger than the share.
-        link.ok("RPUSH", "list", bytes(100_000), *range(20_000))
-        require(link.call("COPY", "list", "page:list") == 1, "a list that fits is not copied")
+        link.ok("RPUSH", "uneven", bytes(100_000), *range(20_000))
+        require(link.call("COPY", "uneven", "page:list") == 1, "a list that fits is not copied")
 
 
 @check(timeout=60, **ONCE)

@@ -16,7 +16,9 @@ mod walk;
 
 pub use entry::{Entry, Value};
 use fulmar_engine::limits::PAGE_BYTES;
-use fulmar_engine::{Attributes, Compressed, Database, Expiry, Item, Key, ShareSet};
+use fulmar_engine::{
+    Attributes, Compressed, Database, Direction, Expiry, Item, Key, ShareId, ShareSet,
+};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
 pub use items::Head;
@@ -31,7 +33,7 @@ pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
 use crate::transfer::{Placed, StringTransfer, move_string};
 use crate::{
     Account, Charge, Claim, Content, KeyEvent, LEASED_BYTES_MIN, Now, PREFETCH_KEYS_MAX,
-    PrefetchBatch, Purpose, ShardSet, StagedChain, Writes,
+    PrefetchBatch, Purpose, Shard, ShardSet, StagedChain, Writes,
 };
 
 /// The keys of the shards that are held, in their selected database and at one time.
@@ -313,9 +315,8 @@ impl<'s> Keyspace<'s> {
         if !replaces && self.entry_at(to).exists() {
             return Ok(Some(false));
         }
-        // A collection's size is only an estimate, so this holds for strings alone.
-        if !stays_in_share {
-            self.entry_at(to).require_room_for(len)?;
+        if !stays_in_share && !is_in_steps && self.exceeds_share(from, share) {
+            return Err(CommandError::OutOfMemory);
         }
         let mut admits = |bytes| {
             (budget.as_ref())
@@ -360,6 +361,26 @@ impl<'s> Keyspace<'s> {
         }
         self.entry_at(to).report(came);
         Ok(Some(true))
+    }
+
+    /// Whether a key's value can never fit a share. A copy would evict all of that share's keys before it fails.
+    fn exceeds_share(&mut self, (shard, key): Placed<'_>, share: ShareId) -> bool {
+        let Shard { budget, cache, .. } = &*self.shards.at(shard.index());
+        let Some((budget, item)) = budget.as_ref().zip(cache.peek(&key, self.now.time)) else {
+            return false;
+        };
+        let bytes_max = budget.value_bytes_max(cache, share).max(PAGE_BYTES);
+        let mut bytes = item.string().map_or(0, |value| value.len());
+        // One long element can make the estimate far too high, so it only decides whether to count.
+        if let Some(all) = item.collection()
+            && cache.footprint(&key, self.now.time) >= Some(bytes_max)
+        {
+            all.visit(0..all.len(), Direction::Forward, |one| {
+                bytes += one.bytes_count();
+                bytes < bytes_max
+            });
+        }
+        bytes >= bytes_max
     }
 
     /// Gives `to` a copy of the string of `from`. If it `moves`, the caller deletes that next.
