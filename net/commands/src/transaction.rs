@@ -576,7 +576,7 @@ impl Transaction {
         self.claim.is_some() && self.chains.iter().all(Option::is_some)
     }
 
-    fn written_shares(&self, shards: &mut dyn ShardSet) -> ShareSet {
+    fn written_shares(&self, shards: &dyn ShardSet) -> ShareSet {
         let (mut shares, mut database) = (ShareSet::EMPTY, shards.database());
         let Some(all) = shards
             .budget()

@@ -653,8 +653,7 @@ impl Budget {
     /// Whether so much of the reserve is in use that nothing new may be stored, not even in gaps of the pages that came
     /// from it. Otherwise producers would keep these pages, until consumers can't work.
     pub fn is_reserve_low(&self, shares: ShareSet, held: &mut dyn Held) -> bool {
-        let least = -(self.reserve_bytes() / 2 + self.passing_bytes() + self.claimed.load(Relaxed))
-            .cast_signed();
+        let least = self.middle_of_reserve() - self.claimed.load(Relaxed).cast_signed();
         self.may_refuse(shares)
             && self.make_room(least, PAGES_PER_STEP, held) == Err(Shortage::Full)
             || !self.is_claimed(held) && !self.admits(Writes::Storing(0), shares, held)
@@ -697,7 +696,12 @@ impl Budget {
 
     /// Whether the items take more than half of the reserve.
     pub(crate) fn is_deep_in_reserve(&self) -> bool {
-        self.available() < -(self.reserve_bytes() / 2 + self.passing_bytes()).cast_signed()
+        self.available() < self.middle_of_reserve()
+    }
+
+    /// What is available when the items take half of the reserve.
+    fn middle_of_reserve(&self) -> isize {
+        -(self.reserve_bytes() / 2 + self.passing_bytes()).cast_signed()
     }
 
     /// The buffers that must not decide whether a write fails, since they come and go.
