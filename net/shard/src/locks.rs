@@ -31,6 +31,8 @@ pub struct KeyLock {
     pub keys: BTreeSet<Box<[u8]>>,
     /// It also has all keys that begin with one of these.
     pub prefixes: Vec<Box<[u8]>>,
+    /// It may create or delete keys, here or in another shard.
+    pub writes: bool,
 }
 
 /// What has happened to a command's keys while it was suspended.
@@ -135,6 +137,11 @@ impl Shard {
     #[inline]
     pub fn has_locks(&self) -> bool {
         self.consumers.locks.is_active()
+    }
+
+    /// Whether its keys can't be counted or listed now. A suspended transaction may have deleted one that it will store again.
+    pub fn has_write_locks(&self) -> bool {
+        self.consumers.locks.taken.iter().any(|one| one.lock.writes)
     }
 
     /// Whether a long command has this key.

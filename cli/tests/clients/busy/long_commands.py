@@ -7,7 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from checks import check
-from cluster import Cluster
+from cluster import Cluster, slot_of
 from cluster_data import is_error, pipeline
 from harness import require
 from resp import Connection, encode
@@ -130,3 +130,41 @@ def a_transaction_keeps_its_keys(context):
             other.call("SET", number, "x" * 100_000)
         require((replies := link.reply())[3:] == [40_000] * 20 + [11, 21], f"EXEC has answered {replies}")
         require(link.ok("EXISTS", "n", "z") == 0, "they have not expired afterwards")
+
+
+def scanned(link):
+    cursor, keys = 0, set()
+    while cursor != b"0":
+        cursor, page = link.ok("SCAN", cursor, "COUNT", 10_000)
+        keys.update(page)
+    return keys
+
+
+def require_exact_lists(writer, reader, more_counts):
+    fill(writer, 20_000, "{t}")
+    writer.ok("SET", "{t}a", 1)
+    counts = {"DBSIZE": lambda: reader.ok("DBSIZE"), "KEYS": lambda: len(reader.ok("KEYS", "*")), "SCAN": lambda: len(scanned(reader))}
+    for name, count in (counts | more_counts).items():
+        pipeline(writer, [("MULTI",), ("DEL", "{t}a"), *[("ZINTERCARD", 2, "{t}z", "{t}s")] * 5, ("SET", "{t}a", 1)])
+        writer.send(encode("EXEC"))
+        while not has_reply(writer):
+            require((found := count()) == 5, f"{name} has found {found} of 5 keys")
+        require(writer.reply()[-1] == b"OK", "the transaction has failed")
+    replies = pipeline(writer, [("ZUNIONSTORE", "{t}d", 1, "{t}z"), ("DBSIZE",)])
+    require(replies == [20_000, 6], f"a write and the DBSIZE behind it: {replies}")
+
+
+@check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar")
+def keys_are_not_listed_in_their_middle(context):
+    """An export could otherwise leave out a key that a transaction rebuilds."""
+    with context.serve() as server, Connection(server.port, 60) as writer, Connection(server.port, 60) as reader:
+        require_exact_lists(writer, reader, {})
+    for layout in "whole", "spread":
+        with Cluster(context, 2, layout=layout) as cluster:
+            owner = cluster.owner_of("t")
+            (other,) = set(cluster.nodes) - {owner}
+            for node in owner, other:
+                with node.connect(60) as writer, node.connect(60) as reader:
+                    writer.ok("FLUSHALL")
+                    in_slot = {"COUNTKEYSINSLOT": lambda owner=owner: owner.call("CLUSTER", "COUNTKEYSINSLOT", slot_of("t"), timeout=60)}
+                    require_exact_lists(writer, reader, in_slot)

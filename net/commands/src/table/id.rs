@@ -17,9 +17,11 @@ impl CommandId {
     pub const CLIENT_CACHING: Self = Self::named("client|caching");
     pub const CLIENT_NO_TOUCH: Self = Self::named("client|no-touch");
     pub const CLIENT_TRACKING: Self = Self::named("client|tracking");
+    pub const CLUSTER_COUNTKEYSINSLOT: Self = Self::named("cluster|countkeysinslot");
     pub const CLUSTER_DIGEST: Self = Self::named("cluster|digest");
     pub const CLUSTER_DELSTEP: Self = Self::named("cluster|delstep");
     pub const CLUSTER_DUMPSTEP: Self = Self::named("cluster|dumpstep");
+    pub const CLUSTER_GETKEYSINSLOT: Self = Self::named("cluster|getkeysinslot");
     pub const DELMATCH: Self = Self::named("delmatch");
     pub const OVERVIEW: Self = Self::named("overview");
     pub const PREFIXES: Self = Self::named("prefixes");

@@ -67,10 +67,11 @@ impl Dispatcher<'_> {
         commands: impl Iterator<Item = (&'static CommandSpec, Vec<&'a [u8]>)>,
         tokens: &mut Tokens<'_>,
     ) -> Option<Locked> {
-        let (mut locks, mut prefixes) = (Vec::new(), Vec::new());
+        let (mut locks, mut prefixes, mut writes) = (Vec::new(), Vec::new(), false);
         locks.resize_with(tokens.shards_count(), KeyLock::default);
         for (spec, args) in commands.filter(|(spec, _)| spec.scope != Scope::Connection) {
             (spec.scope == Scope::Keys).then_some(())?;
+            writes |= spec.is_write();
             for key in spec.keys_in(&args) {
                 let shard = self.placement.shard_of(key);
                 tokens
@@ -97,6 +98,7 @@ impl Dispatcher<'_> {
                 KeyLock {
                     keys,
                     prefixes: prefixes.clone(),
+                    writes,
                 },
             );
         });

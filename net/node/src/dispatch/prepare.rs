@@ -13,7 +13,7 @@
 
 use fulmar_cluster::replication::WriteId;
 use fulmar_commands::Transaction;
-use fulmar_commands::table::{CommandId, CommandSpec, Scope};
+use fulmar_commands::table::{CommandId, CommandSpec, Keys, Scope};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Access, Shard, ShardIndex, ShardMask};
@@ -218,7 +218,8 @@ impl<'n> Dispatcher<'n> {
                     CommandId::CLUSTER_DELSTEP | CommandId::CLUSTER_DUMPSTEP => {
                         tokens.shard(index).has_locks_beside(args[2])
                     }
-                    // Counting or listing keys sees no values.
+                    _ if lists_keys(spec) => tokens.shard(index).has_write_locks(),
+                    // INFO and the like must answer at once, and need not be exact.
                     _ if spec.scope == Scope::AllShards && !spec.is_write() => false,
                     _ => tokens.shard(index).has_locks(),
                 };
@@ -363,6 +364,15 @@ impl<'n> Dispatcher<'n> {
             false => Err(Event::Cluster.into()),
         }
     }
+}
+
+/// Whether a command counts or lists keys, as DBSIZE and SCAN do.
+fn lists_keys(spec: &CommandSpec) -> bool {
+    matches!(spec.keys, Keys::All(_)) && !spec.is_write()
+        || matches!(
+            spec.id,
+            CommandId::CLUSTER_COUNTKEYSINSLOT | CommandId::CLUSTER_GETKEYSINSLOT
+        )
 }
 
 /// For a command on one shard, whose first key this is.

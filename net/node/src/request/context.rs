@@ -102,6 +102,16 @@ impl<'c, 'n> Context<'c, 'n> {
         Ok(self.take_patiently(shards)?)
     }
 
+    /// The same for a job that lists their keys, which also waits for long writes.
+    pub(super) fn take_for_listing(&mut self, shards: &ShardMask) -> Attempt {
+        self.take(shards)?;
+        if (shards.iter()).any(|shard| self.tokens.shard(shard).has_write_locks()) {
+            (self.dispatcher.contenders).park(self.contender, shards, true);
+            return Err(Event::Lock.into());
+        }
+        Ok(())
+    }
+
     /// Gives a command a place in the queues of its held `shards`, if it has met locked keys or reserved ranges there.
     #[cold]
     pub(super) fn queue_for_locks(

@@ -132,7 +132,7 @@ pub(crate) fn execute(request: DumpRequest, context: &mut Context<'_, '_>) -> At
     let shard = Some(ShardIndex(request.shard))
         .filter(|shard| shard.index() < context.tokens.shards_count())
         .ok_or(CommandError::InvalidCursor)?;
-    context.take(&[shard].into_iter().collect())?;
+    context.take_for_listing(&shard.into())?;
     let (now, mut names, mut lines) = (context.dispatcher.now(), KeyList::default(), Vec::new());
     let mut shards = context.dispatcher.shards(context.tokens, None);
     let mut keys = Keyspace::new(&mut shards, now);

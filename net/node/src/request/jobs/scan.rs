@@ -118,7 +118,7 @@ pub(crate) fn execute(request: ScanRequest<'_>, context: &mut Context<'_, '_>) -
         .zip(RangeCursor::new(request.cursor))
         .ok_or(CommandError::InvalidCursor)?;
     let homes = context.dispatcher.placement().homes;
-    context.take(
+    context.take_for_listing(
         &ranges
             .iter()
             .map(|range| homes.home(range))
