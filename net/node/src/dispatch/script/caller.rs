@@ -44,6 +44,8 @@ const LOCAL_LEASES_MS: u64 = 60_000;
 
 const FOREIGN_KEYS: &str = "A script sees only its own node, and other nodes may have keys that match. Begin the pattern with \
                             the hash tag of the script's keys, or use SCAN or DELMATCH outside of a script";
+const FOREIGN_FLUSH: &str = "A script sees only its own node, so it can't delete the keys of other nodes. Send FLUSHALL or \
+                             FLUSHDB outside of a script";
 
 /// The script, and the shards that are held for it.
 pub(super) struct Caller<'a, 't, 'n> {
@@ -423,17 +425,15 @@ impl Caller<'_, '_, '_> {
             .ok_or(Stop::Wait)
     }
 
-    /// Whether KEYS or SCAN would miss keys of other nodes.
-    fn may_list_foreign_keys(&self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
-        let cluster = self.shards.publisher.process.cluster.as_ref();
-        let (Some(pattern), Some(view)) = (
-            listed_pattern(spec, args),
-            cluster
-                .filter(|one| !one.is_whole())
-                .and_then(|one| one.views.current()),
-        ) else {
-            return false;
-        };
+    /// Why a command on all keys is refused, if it would miss those of other nodes.
+    fn foreign_keys_error(&self, spec: &CommandSpec, args: &[&[u8]]) -> Option<&'static str> {
+        let cluster = self.shards.publisher.process.cluster.as_ref()?;
+        let view = cluster.views.current().filter(|_| !cluster.is_whole())?;
+        let has_others = *view.key_holders != [view.own()];
+        if matches!(spec.name, "flushall" | "flushdb") {
+            return has_others.then_some(FOREIGN_FLUSH);
+        }
+        let pattern = listed_pattern(spec, args)?;
         let prefix = pattern
             .split(|byte| b"*?[\\".contains(byte))
             .next()
@@ -443,19 +443,22 @@ impl Caller<'_, '_, '_> {
             .nth(1)
             .unwrap_or_default();
         let has_tag = behind_brace.iter().position(|&byte| byte == b'}') > Some(0);
-        match has_tag || prefix == pattern {
+        let may_miss = match has_tag || prefix == pattern {
             true => view.owner(Range::of(prefix)) != Owner::Own,
-            false => *view.key_holders != [view.own()],
-        }
+            false => has_others,
+        };
+        may_miss.then_some(FOREIGN_KEYS)
     }
 
-    /// The same for all shards that a command needs.
+    /// Like [`require`](Self::require), for all shards that a command needs.
     fn require_all(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), Stop> {
         if spec.scope != Scope::AllShards && !spec.has_other_keys(args) {
             return (spec.keys_in(args)).try_for_each(|key| self.require(self.shards.place(key).0));
         }
-        if self.shards.is_plain && self.may_list_foreign_keys(spec, args) {
-            return Err(CommandError::Other(FOREIGN_KEYS).into());
+        if self.shards.is_plain
+            && let Some(text) = self.foreign_keys_error(spec, args)
+        {
+            return Err(CommandError::Other(text).into());
         }
         for shard in ShardMask::first(self.shards.count()).iter() {
             self.require(shard)?;
