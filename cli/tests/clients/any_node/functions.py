@@ -2,7 +2,8 @@
 
 from checks import check
 from cluster import Cluster
-from harness import wait_until
+from cluster_data import pipeline
+from harness import require, wait_until
 from redis_py import equal
 from resp import Connection
 
@@ -43,6 +44,22 @@ def same_as_redis(context):
             target.ok("FUNCTION", "FLUSH")
             target.ok("FUNCTION", "RESTORE", dump)
             equal(target.call("FUNCTION", "LIST", "WITHCODE"), source.call("FUNCTION", "LIST", "WITHCODE"), "restored")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_transaction_calls_no_code_that_it_has_replaced(context):
+    def load_and_call(node, version):
+        library = f"#!lua name=a\nredis.register_function('f', function() return {version} end)"
+        with node.connect() as link:
+            return pipeline(link, [("MULTI",), ("FUNCTION", "LOAD", "REPLACE", library), ("FCALL", "f", 1, "k"), ("EXEC",)])[-1]
+
+    with Cluster(context, 2, layout="whole") as cluster:
+        primary = cluster.owner_of("k")
+        (other,) = set(cluster.nodes) - {primary}
+        equal(load_and_call(primary, 1), [b"a", 1], "at the primary")
+        loaded, called = load_and_call(other, 2)
+        require(loaded == b"a" and "not executed" in str(called), f"through another node: {loaded}, {called}")
+        equal(load_and_call(other, 2), [b"a", 2], "the same again")
 
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")

@@ -40,6 +40,10 @@ pub(crate) const RIGHTS_CHANGED: CommandError = CommandError::Other(
     "not executed: this change of permissions can't apply to a transaction that uses other nodes; make it before MULTI",
 );
 
+const LIBRARIES_CHANGED: CommandError = CommandError::Other(
+    "not executed: this transaction changes the functions only after this call would run; change them before MULTI",
+);
+
 /// Which share of which command a piece is.
 #[derive(Debug)]
 struct Label {
@@ -87,6 +91,8 @@ pub(crate) struct Gather {
     commands: Vec<Whole>,
     /// By the indexes of scripts.
     changed_rights: BTreeMap<usize, ChangedRights>,
+    /// The indexes of the FCALLs that follow a change of the libraries.
+    changed_calls: Vec<usize>,
     /// What the queue's CLIENT NO-TOUCH commands set, by their indexes.
     no_touch: BTreeMap<usize, bool>,
     /// So many of the first are not the client's, and their replies are left out.
@@ -122,6 +128,7 @@ impl Gather {
             is_queue,
             commands: Vec::new(),
             changed_rights: BTreeMap::new(),
+            changed_calls: Vec::new(),
             no_touch: BTreeMap::new(),
             hidden_count: 0,
             deciding_count: 0,
@@ -170,6 +177,11 @@ impl Gather {
     /// The next command is a script with these rights.
     pub(crate) fn set_next_rights(&mut self, rights: ChangedRights) {
         self.changed_rights.insert(self.commands.len(), rights);
+    }
+
+    /// The next command calls a function, and an earlier one changes the libraries.
+    pub(crate) fn note_changed_call(&mut self) {
+        self.changed_calls.push(self.commands.len());
     }
 
     /// The commands from here on have this setting of CLIENT NO-TOUCH.
@@ -268,6 +280,7 @@ impl Gather {
         self.require_rights();
         self.hold_back_until_decided();
         self.require_rights();
+        self.refuse_early_calls();
         if self.held_back.len() < held_count {
             self.sent = self.sent.map(|(epoch, _)| (epoch, now));
             if self.failure.is_none() {
@@ -354,6 +367,21 @@ impl Gather {
         if overtakes || !can_be_sent {
             self.give_up(&RIGHTS_CHANGED);
         }
+    }
+
+    /// Refuses the calls that would run a function's old code. The change comes last, in this node's part.
+    fn refuse_early_calls(&mut self) {
+        if self.changed_calls.is_empty() {
+            return;
+        }
+        let calls = self.changed_calls.clone();
+        let is_change_held = (self.held_back.iter())
+            .any(|piece| stays_last(self.commands[piece.label.command].spec));
+        let is_early = |Piece { label, .. }: &Piece| {
+            (is_change_held || label.owner != Owner::Own)
+                && calls.binary_search(&label.command).is_ok()
+        };
+        self.end_unsent(is_early, &encode(&LIBRARIES_CHANGED));
     }
 
     fn place(&mut self, view: &View) {

@@ -45,6 +45,19 @@ impl CoreScripts<'_> {
         Ref::map(self.libraries.borrow(), |(_, all)| &**all)
     }
 
+    /// Loading a text again changes nothing, and applications do that at each start.
+    pub(crate) fn may_change_libraries(&self, command: &FunctionCommand<'_>) -> bool {
+        match *command {
+            FunctionCommand::Load { text, .. } => {
+                !self.libraries().iter().any(|one| *one.text == *text)
+            }
+            FunctionCommand::Restore { .. }
+            | FunctionCommand::Delete { .. }
+            | FunctionCommand::Flush => true,
+            FunctionCommand::Dump | FunctionCommand::List { .. } | FunctionCommand::Stats => false,
+        }
+    }
+
     pub(crate) fn answer_function(
         &self,
         command: &FunctionCommand<'_>,

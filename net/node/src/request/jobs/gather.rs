@@ -396,7 +396,7 @@ impl Client {
         let (dispatcher, mut texts_bytes, mut is_asked) = (&*context.dispatcher, 0, false);
         let first_user = Arc::clone(&self.state.user);
         let mut queued_user = QueuedUser::new(&first_user, &dispatcher.process().access);
-        let mut changed = None::<ClientState>;
+        let (mut changed, mut changes_libraries) = (None::<ClientState>, false);
         for (spec, args) in transaction.commands() {
             // The others are checked when they are executed, in their order with the changes of rights.
             if !stays_last(spec) {
@@ -418,6 +418,9 @@ impl Client {
                 && (queued_user.get()).is_some_and(|user| user.check(spec, &args).is_ok())
             {
                 queued_user.follow(&command);
+                if let ConnectionCommand::Function(command) = &command {
+                    changes_libraries |= dispatcher.scripts.may_change_libraries(command);
+                }
                 if let ConnectionCommand::Client(ClientCommand::NoTouch { on }) = command
                     && (dispatcher.view())
                         .is_some_and(|view| view.topology().format_level() >= FormatLevel::RECENCY)
@@ -436,6 +439,9 @@ impl Client {
                 && let Some(rights) = queued_user.changed_rights()
             {
                 gather.set_next_rights(rights);
+            }
+            if changes_libraries && matches!(spec.name, "fcall" | "fcall_ro") {
+                gather.note_changed_call();
             }
             let copy = match spec.scope {
                 Scope::Script if !Bug::ForwardsDigestOnly.is_on() => {
