@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from checks import check
 from cluster import Cluster, slot_of
 from cluster_data import is_error, pipeline
-from harness import require
+from harness import require, wait_until
 from resp import Connection, encode
 
 COMMANDS = """
@@ -168,3 +168,25 @@ def keys_are_not_listed_in_their_middle(context):
                     writer.ok("FLUSHALL")
                     in_slot = {"COUNTKEYSINSLOT": lambda owner=owner: owner.call("CLUSTER", "COUNTKEYSINSLOT", slot_of("t"), timeout=60)}
                     require_exact_lists(writer, reader, in_slot)
+
+
+@check(timeout=120, shards=(1, 2), only="fulmar")
+def workers_that_are_woken_by_large_batches_get_them(context):
+    """Not all of their long commands can begin at once, and those that had to wait were never woken again."""
+    keys = [f"q{number}" for number in range(20)]
+    with context.serve() as server, Connection(server.port, 60) as link, contextlib.ExitStack() as stack:
+        workers = [stack.enter_context(Connection(server.port, 20)) for _ in keys]
+        for push, take, count_in in (
+            ("'RPUSH', key, n", lambda key: ("BLMPOP", 0, 1, key, "LEFT", "COUNT", 3_000), lambda reply: len(reply[1])),
+            ("'ZADD', key, n, n", lambda key: ("BZMPOP", 0, 1, key, "MIN", "COUNT", 3_000), lambda reply: len(reply[1])),
+            ("'XADD', key, '*', 'f', n", lambda key: ("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", key, ">"),
+             lambda reply: len(reply[0][1])),
+        ):
+            for key, worker in zip(keys, workers):
+                if "XADD" in push:
+                    link.ok("XGROUP", "CREATE", key, "g", 0, "MKSTREAM")
+                worker.send(encode(*take(key)))
+            wait_until(lambda: b"blocked_clients:20" in link.ok("INFO", "clients"), 20, "the workers to block")
+            link.ok("EVAL", f"for _, key in ipairs(KEYS) do for n = 1, 3000 do redis.call({push}) end end", len(keys), *keys)
+            counts = [count_in(worker.reply()) for worker in workers]
+            require(counts == [3_000] * len(keys), f"{take('q')}: {counts}")

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use fulmar_engine::{CollectionType, Time};
+use fulmar_protocol::CommandError;
 
 use super::Keyspace;
 use crate::Steps;
@@ -86,6 +87,22 @@ impl Keyspace<'_> {
         self.wake_next(keys);
         self.shards.leave(Steps::Blocked(resolved));
         true
+    }
+
+    /// Stops waiting, unless the command [takes long](CommandError::TakesLong). That may not begin at once, and is attempted again
+    /// only while it stays woken.
+    ///
+    /// # Errors
+    /// Those of `result`.
+    pub fn end_attempt(
+        &mut self,
+        keys: &[&[u8]],
+        result: Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        if !matches!(result, Err(CommandError::TakesLong)) {
+            self.stop_waiting(keys);
+        }
+        result
     }
 
     /// The command has ended, so the next waiters get their turn.

@@ -127,8 +127,7 @@ fn take_or_wait(
             return Ok(());
         }
         if let Some(ended @ (Ok(true) | Err(_))) = taken {
-            call.keys.stop_waiting(keys);
-            return ended.map(drop);
+            return call.keys.end_attempt(keys, ended.map(drop));
         }
     }
     if matches!(call.name, "blmove" | "brpoplpush") {

@@ -588,9 +588,6 @@ fn execute(call: &mut Call<'_>, is_group: bool) -> Replied {
             }
             Ok(())
         }
-        ended => {
-            call.keys.stop_waiting(read.keys);
-            ended.map(drop)
-        }
+        ended => call.keys.end_attempt(read.keys, ended.map(drop)),
     }
 }
