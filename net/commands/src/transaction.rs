@@ -194,6 +194,11 @@ impl Transaction {
         self.foreign[place].1 = version.into();
     }
 
+    /// Its watches of keys on this node.
+    pub fn watches(&self) -> &[WatchToken] {
+        &self.tokens
+    }
+
     /// The shards of the keys that it watches on this node.
     pub fn shards_of_watches(&self) -> ShardMask {
         self.tokens.iter().map(WatchToken::shard).collect()

@@ -16,7 +16,7 @@ use fulmar_commands::Transaction;
 use fulmar_commands::table::{CommandId, CommandSpec, Keys, Scope};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
-use fulmar_shard::{Access, Shard, ShardIndex, ShardMask};
+use fulmar_shard::{Access, Shard, ShardIndex, ShardMask, WatchToken};
 
 use super::Dispatcher;
 use super::halt::{Attempt, Event};
@@ -98,10 +98,8 @@ impl<'n> Dispatcher<'n> {
                     .try_for_each(|&one| self.await_ranges(one, footprint, guard, tokens))?;
             }
             if may_delay {
-                if queue.is_some_and(|queue| queue.watches_count() > 0) {
-                    shards
-                        .iter()
-                        .for_each(|shard| self.settle_intents(shard, tokens));
+                if let Some(queue) = queue.filter(|queue| queue.watches_count() > 0) {
+                    self.await_watched(queue, shards, tokens)?;
                 }
                 // The parts of a watched transaction must follow their reservations at once.
                 let passes_waiters = footprint.passes_waiters || guard.is_some();
@@ -233,6 +231,24 @@ impl<'n> Dispatcher<'n> {
             .try_for_each(|(shard, key)| {
                 self.await_key((shard, &key.in_database(database)), passes_waiters, tokens)
             })
+    }
+
+    /// A split or long command may have taken effect, and not have written a watched key yet.
+    fn await_watched(
+        &self,
+        queue: &Transaction,
+        shards: &ShardMask,
+        tokens: &mut Tokens<'_>,
+    ) -> Attempt {
+        (shards.iter()).for_each(|shard| self.settle_intents(shard, tokens));
+        let is_locked = |watch: &WatchToken| {
+            let shard = tokens.shard(watch.shard());
+            shard.is_locked(shard.watched_key(watch).1)
+        };
+        match queue.watches().iter().any(is_locked) {
+            true => Err(Event::Lock.into()),
+            false => Ok(()),
+        }
     }
 
     fn await_key(
