@@ -344,6 +344,11 @@ impl Shard {
             .is_delivering(key, core, &self.cache, now.time)
     }
 
+    /// Gives a whole turn to the waiters that were woken by a long command, which began at `since` and ends now.
+    pub fn begin_turns(&mut self, since: Now, now: Now) {
+        self.consumers.waiters.begin_turns(since.time, now.time);
+    }
+
     /// Wakes the next waiters in place of those that are late or gone.
     pub fn pass_turns(&mut self, now: Now) {
         self.consumers.waiters.tick(&self.cache, now.time);

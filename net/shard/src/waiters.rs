@@ -438,6 +438,18 @@ impl Waiters {
         self.tick(cache, now);
     }
 
+    /// Begins the turns that a long command has given. Its time stood still at `since`, and no waiter could come meanwhile.
+    pub(crate) fn begin_turns(&mut self, since: Time, now: Time) {
+        for &hash in &self.listed {
+            let queues = self.queues.iter_hash_mut(hash);
+            for place in queues.flat_map(|queue| queue.places.values_mut()) {
+                if place.woken_at == Some(since) {
+                    place.woken_at = Some(now);
+                }
+            }
+        }
+    }
+
     /// Passes on the turns of waiters that are late or gone.
     pub(crate) fn tick(&mut self, cache: &Cache, now: Time) {
         self.ring_held_cores();

@@ -252,6 +252,10 @@ fn finish(rest: Rest<'_>, dispatcher: &Dispatcher<'_>) {
 
 fn end<'n>(mut long: LongCommand<'n>, dispatcher: &mut Dispatcher<'n>) -> Ended {
     let (form, now) = (long.origin.destination.form, dispatcher.now());
+    let since = match &long.present {
+        Rest::Script(script) => script.now,
+        Rest::Handler(fiber) => fiber.now,
+    };
     finish(long.present, dispatcher);
     dispatcher.count_long_commands();
     if dispatcher.long_commands.were_full() {
@@ -259,6 +263,7 @@ fn end<'n>(mut long: LongCommand<'n>, dispatcher: &mut Dispatcher<'n>) -> Ended 
     }
     long.tokens.for_each(|shard: &mut Shard| {
         shard.log_held_writes(now);
+        shard.begin_turns(since, now);
         // Its client may have used NO-TOUCH.
         shard.leave_untouched(false);
         if dispatcher.nodes().is_some() {
