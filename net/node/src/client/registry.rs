@@ -55,8 +55,8 @@ pub(crate) struct Clients {
     /// When a wrong password was last logged.
     refused_ms: AtomicU64,
     entries: Mutex<BTreeMap<u64, Registration>>,
-    /// Until when the clients' commands are paused, or only their writes.
-    pause: Mutex<Option<(Time, bool)>>,
+    /// Until when the clients' commands are paused. The lowest bit says that only their writes are.
+    pause: AtomicU64,
 }
 
 /// A client's entry, which its connection shares.
@@ -110,7 +110,7 @@ impl Clients {
             blocked: AtomicU64::new(0),
             refused_ms: AtomicU64::new(0),
             entries: Mutex::default(),
-            pause: Mutex::default(),
+            pause: AtomicU64::new(0),
         }
     }
 
@@ -249,14 +249,17 @@ impl Clients {
     }
 
     pub(crate) fn pause(&self, until: Option<(Time, bool)>) {
-        *lock(&self.pause) = until;
+        let encode = |(until, only_writes): (Time, bool)| {
+            until.0.min(u64::MAX >> 1) << 1 | u64::from(only_writes)
+        };
+        self.pause.store(until.map_or(0, encode), Ordering::SeqCst);
     }
 
     /// Until when commands are paused, or only writes if the flag is set.
+    #[inline]
     pub(crate) fn paused(&self, now: Now) -> Option<(Time, bool)> {
-        let mut pause = lock(&self.pause);
-        pause.take_if(|(until, _)| now.time >= *until);
-        *pause
+        let pause = self.pause.load(Ordering::SeqCst);
+        (now.time.0 < pause >> 1).then_some((Time(pause >> 1), pause & 1 == 1))
     }
 
     /// Calls `visit` with each client, by rising id.

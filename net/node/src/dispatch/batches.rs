@@ -282,7 +282,7 @@ impl<'n> Dispatcher<'n> {
         if self.is_slice_over() {
             return false;
         }
-        if !batch.has_room_for_replies() {
+        if !batch.has_room_for_replies() || self.is_any_paused(batch.remaining()) {
             batch.is_returned = true;
             return false;
         }
@@ -355,6 +355,18 @@ impl<'n> Dispatcher<'n> {
         done.iter()
             .for_each(|request| self.count(request.id, Outcome::Done));
         self.counters().combined_in_batches.add(done.len() as u64);
+    }
+
+    /// Whether a CLIENT PAUSE holds up one of these commands. It may have begun after their clients were admitted.
+    #[inline]
+    pub(super) fn is_any_paused(&self, requests: &[Request]) -> bool {
+        let pause = self.process.clients.paused(self.now());
+        pause.is_some_and(|(_, only_writes)| {
+            requests.iter().any(|one| {
+                !matches!(one.form, ReplyForm::Node { .. })
+                    && (!only_writes || one.id.spec().is_write())
+            })
+        })
     }
 
     /// Whether a batch waits for replication. Its writes have passed the gate, but that may be long ago.

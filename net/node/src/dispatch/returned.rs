@@ -1,4 +1,4 @@
-//! Commands that have come back in a batch, behind one that is long or waits for a lock or the disk, or behind many long replies.
+//! Commands that have come back in a batch, behind one that is long or waits for a lock, the disk or a pause, or behind many long replies.
 //!
 //! In the batch they would all have waited, whoever sent them. Here this core executes them one by one, and each waits only for
 //! those of its own client.
@@ -164,6 +164,9 @@ impl<'n> Dispatcher<'n> {
     /// False if it has to wait.
     fn attempt_returned(&mut self, command: &mut Command, settled: &mut Vec<Settled>) -> bool {
         let (request, home) = (command.request, command.home);
+        if self.is_any_paused(&[request]) {
+            return false;
+        }
         let (mut tokens, mut reply) = (self.tokens(), Replies::default());
         let attempt = if tokens.is_blocked(home) {
             self.refuse(

@@ -72,7 +72,7 @@ pub(crate) struct Batch {
     pub(crate) is_slow: bool,
     /// Its next command waits for a blocked client or a hand-over.
     pub(crate) waits_for_key: bool,
-    /// Its next command is long, waits for a long one, or has no room for its reply. So its sender has to execute the rest.
+    /// Its next command is long, waits for a long one or a pause, or has no room for its reply. So its sender has to execute the rest.
     pub(crate) is_returned: bool,
     /// The batches of one sender with the same number are returned from the first that is.
     pub(crate) series: u64,
