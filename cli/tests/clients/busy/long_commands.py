@@ -1,6 +1,7 @@
 """Commands on large keys run in steps. Their own keys wait, all others go on, and their results are those of Redis."""
 
 import contextlib
+import functools
 import itertools
 import select
 import time
@@ -190,3 +191,60 @@ def workers_that_are_woken_by_large_batches_get_them(context):
             link.ok("EVAL", f"for _, key in ipairs(KEYS) do for n = 1, 3000 do redis.call({push}) end end", len(keys), *keys)
             counts = [count_in(worker.reply()) for worker in workers]
             require(counts == [3_000] * len(keys), f"{take('q')}: {counts}")
+
+
+def begin_transaction(link, probe, *last):
+    """Returns once a transaction that ends with `last` has locked its keys, and has much work left."""
+    pipeline(link, [("MULTI",), ("PUBLISH", "begun", ""), *[("ZINTERCARD", 2, "z", "s")] * 40, *last])
+    link.send(encode("EXEC"))
+    probe.reply()
+
+
+@contextlib.contextmanager
+def beside_a_transaction(context, clients_count):
+    """Gives a function that begins a long transaction, that transaction's connection, and further ones."""
+    with context.serve() as server, contextlib.ExitStack() as stack:
+        long, probe, *others = (stack.enter_context(Connection(server.port, 30)) for _ in range(2 + clients_count))
+        fill(long, 50_000)
+        probe.ok("SUBSCRIBE", "begun")
+        yield functools.partial(begin_transaction, long, probe), long, others
+
+
+@check(timeout=120, only="fulmar")
+def two_transactions_that_watch_each_other_do_not_both_succeed(context):
+    with beside_a_transaction(context, 1) as (begin, long, [short]):
+        for link in long, short:
+            link.ok("WATCH", "a", "b")
+        begin(("SET", "a", 1))
+        second = pipeline(short, [("MULTI",), ("SET", "b", 1), ("EXEC",)])[-1]
+        first = long.reply()
+        require(first[-1] == b"OK" and second is None, f"the first has answered {first[-1]}, and the second {second}")
+
+
+@check(timeout=120, only="fulmar")
+def a_waiter_gets_what_a_long_transaction_pushes(context):
+    """Its turn counted from the transaction's start, so it was over before the waiter could come."""
+    with beside_a_transaction(context, 2) as (begin, long, [waiter, late]):
+        for key in "pqrs":
+            waiter.send(encode("BLPOP", f"queue:{key}", 0))
+            wait_until(lambda: b"blocked_clients:1" in late.ok("INFO", "clients"), 20, "the waiter to block")
+            begin(("RPUSH", f"queue:{key}", "job"))
+            require(late.call("LPOP", f"queue:{key}") is None, "a later LPOP has taken the waiter's element")
+            require(waiter.reply()[1] == b"job" and long.reply()[-1] == 1, "the element was not passed on")
+
+
+@check(timeout=120, shards=(2, 4), only="fulmar")
+def writes_that_wait_for_them_are_paused_too(context):
+    """Those in a batch for another core had been admitted already."""
+    with beside_a_transaction(context, 9) as (begin, long, [operator, *writers]):
+        begin(("SET", "n", 0))
+        for writer in writers:
+            writer.send(encode("INCR", "n"))
+        time.sleep(0.02)
+        operator.ok("CLIENT", "PAUSE", 60_000, "WRITE")
+        was_running = not has_reply(long)
+        long.reply()
+        time.sleep(0.3)
+        require((count := operator.ok("GET", "n")) == b"0" or not was_running, f"{count} writes have run during the pause")
+        operator.ok("CLIENT", "UNPAUSE")
+        require(sorted(writer.reply() for writer in writers) == list(range(1, 9)), "the writes have not run after the pause")
