@@ -68,11 +68,7 @@ impl Control<'_> {
                 "a failover has promoted this node, although it lacks at least {writes_behind} writes"
             );
         } else if ranges > 0 {
-            tracing::info!(
-                ranges,
-                writes_behind,
-                "a failover has promoted this node; no write is known to be lost"
-            );
+            tracing::info!(ranges, writes_behind, "a failover has promoted this node");
         }
     }
 
