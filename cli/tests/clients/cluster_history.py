@@ -41,7 +41,8 @@ SETTLE_SECONDS_MAX = 60
 # The longest response gap of any node that was not stopped is added to this slack.
 TTL_SLACK_SECONDS = 0.05
 GONE = re.compile(r"node (\w{16}) .*(considered dead|no longer a member|has restarted)")
-OUTDATED = "ranges were restored from older or incomplete copies"
+# In the second case the range begins empty, and takes each copy that returns until it has the newest.
+OUTDATED = re.compile("ranges were restored from older or incomplete copies|no member had a complete copy of their ranges")
 # A fault and its repair; a to e are the nodes in a random order.
 FAULTS = {
     "link": ("cut {a} {b}", "heal"),
@@ -160,8 +161,8 @@ class Round:
         return failures | leaves if failures else failures
 
     def outdated_takeovers(self):
-        """How often each node has logged that it took over with outdated copies."""
-        return collections.Counter(node for node, log in self.logs() for _ in range(log.count(OUTDATED)))
+        """How often each node has logged that it took over with outdated copies, or with none."""
+        return collections.Counter(node for node, log in self.logs() for _ in OUTDATED.findall(log))
 
     def last_reads(self):
         """Reads all keys through all nodes; None if a read fails, copies differ or the cluster changed meanwhile."""

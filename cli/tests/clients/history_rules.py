@@ -18,7 +18,7 @@ is safe, or if WAIT confirmed all replicas and no more nodes failed afterwards t
 
 A write whose outcome is unknown may be executed at any later time, or never. A SET may be executed twice before its
 reply. A key whose copies were all away may be missed, and then come back with them. Likewise, an outdated copy
-that takes over may show an old value until the former primary returns.
+that takes over, or that returns first, may show an old value until the former primary returns.
 """
 
 import collections
