@@ -157,7 +157,12 @@ impl Client {
         // A message may announce the writes before it, so it must not overtake them.
         let is_publish = spec.is_publish() && !Bug::PublishOvertakes.is_on();
         let may_overtake = mask.is_empty() || self.may_overtake(request, context.dispatcher);
-        if !may_overtake || is_exec || is_publish || spec.scope == Scope::Script {
+        // A pause would hold up its client's earlier commands, and with them its own reply.
+        let is_pause = matches!(
+            command,
+            Some(ConnectionCommand::Client(ClientCommand::Pause { .. }))
+        );
+        if !may_overtake || is_exec || is_publish || is_pause || spec.scope == Scope::Script {
             context.require_no_pending()?;
         }
         if is_publish && request.bytes_count() > UNASKED_BYTES_MAX {
