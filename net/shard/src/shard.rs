@@ -351,7 +351,8 @@ impl Shard {
 
     /// Wakes the next waiters in place of those that are late or gone.
     pub fn pass_turns(&mut self, now: Now) {
-        self.consumers.waiters.tick(&self.cache, now.time);
+        let Consumers { waiters, locks, .. } = &mut self.consumers;
+        waiters.tick(|key| locks.has_key(key), &self.cache, now.time);
     }
 
     /// The databases that clients can select.

@@ -435,7 +435,7 @@ impl Waiters {
     fn tell_all(&mut self, cache: &Cache, now: Time) {
         self.queues.iter_mut().for_each(Queue::note_news);
         self.listed = self.queues.iter().map(|queue| queue.placed.2).collect();
-        self.tick(cache, now);
+        self.tick(|_| false, cache, now);
     }
 
     /// Begins the turns that a long command has given. Its time stood still at `since`, and no waiter could come meanwhile.
@@ -450,8 +450,8 @@ impl Waiters {
         }
     }
 
-    /// Passes on the turns of waiters that are late or gone.
-    pub(crate) fn tick(&mut self, cache: &Cache, now: Time) {
+    /// Passes on the turns of waiters that are late or gone. Those of a locked key can't come, and so are not late.
+    pub(crate) fn tick(&mut self, is_locked: impl Fn(&[u8]) -> bool, cache: &Cache, now: Time) {
         self.ring_held_cores();
         let mut listed = std::mem::take(&mut self.listed);
         listed.sort_unstable();
@@ -462,7 +462,8 @@ impl Waiters {
                 .iter_hash_mut(hash)
                 .filter(|one| one.placed.2 == hash)
             {
-                queue.is_listed = queue.wake_first(cache, now) | queue.wake_readers(now);
+                queue.is_listed =
+                    is_locked(&queue.key) || queue.wake_first(cache, now) | queue.wake_readers(now);
                 self.listed.extend(queue.is_listed.then_some(hash));
             }
         }
