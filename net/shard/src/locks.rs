@@ -144,9 +144,11 @@ impl Shard {
         self.consumers.locks.taken.iter().any(|one| one.lock.writes)
     }
 
-    /// Whether a long command has this key.
+    /// Whether a long command has this key. All count as locked while a delayed flush waits for long commands, since it must not
+    /// delete what is written after its time.
     pub fn is_locked(&self, key: &[u8]) -> bool {
-        self.consumers.locks.has_key(key)
+        let is_flush_due = || (self.delayed_flush.at).is_some_and(|at| at <= self.cache.time());
+        self.consumers.locks.has_key(key) || self.has_locks() && is_flush_due()
     }
 
     /// Whether a long command may have a key in this one's range.
@@ -285,6 +287,7 @@ impl Shard {
         }
         *locks.at_work = (ranges, until_ms.max(locks.at_work.1));
         self.note_locks();
+        self.flush_if_due(now);
     }
 
     /// Ends the hold of commands that lose a range by a new topology. Their writes are logged, so that a rewind undoes them.

@@ -374,8 +374,8 @@ impl Shard {
         self.hot_keys = HotKeys::new(per_second, seed);
     }
 
-    /// Measures the hot keys and flushes if the time has come, and drops abandoned work. To be called at every tick.
-    pub fn tick(&mut self, now: Now) {
+    /// Executes the delayed flush, if its time has come and nothing is in its way.
+    pub(crate) fn flush_if_due(&mut self, now: Now) {
         let may_write = self.can_write_all() && self.reservations.is_empty() && !self.has_locks();
         if may_write && self.delayed_flush.is_due(now) && self.revoke_leases(Written::All, now.time)
         {
@@ -384,6 +384,11 @@ impl Shard {
             self.flush(Some(Database::FIRST), now);
             self.emit(|| Change::AllShards, now);
         }
+    }
+
+    /// Measures the hot keys and flushes if the time has come, and drops abandoned work. To be called at every tick.
+    pub fn tick(&mut self, now: Now) {
+        self.flush_if_due(now);
         if self
             .spreads_until
             .is_some_and(|until| until < now.cluster_time())
