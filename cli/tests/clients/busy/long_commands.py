@@ -193,9 +193,9 @@ def workers_that_are_woken_by_large_batches_get_them(context):
             require(counts == [3_000] * len(keys), f"{take('q')}: {counts}")
 
 
-def begin_transaction(link, probe, *last):
-    """Returns once a transaction that ends with `last` has locked its keys, and has much work left."""
-    pipeline(link, [("MULTI",), ("PUBLISH", "begun", ""), *[("ZINTERCARD", 2, "z", "s")] * 40, *last])
+def begin_transaction(link, probe, last, first=("PING",)):
+    """Returns once a transaction with these two commands has locked its keys, and has much work left."""
+    pipeline(link, [("MULTI",), first, ("PUBLISH", "begun", ""), *[("ZINTERCARD", 2, "z", "s")] * 40, last])
     link.send(encode("EXEC"))
     probe.reply()
 
@@ -224,13 +224,16 @@ def two_transactions_that_watch_each_other_do_not_both_succeed(context):
 @check(timeout=120, only="fulmar")
 def a_waiter_gets_what_a_long_transaction_pushes(context):
     """Its turn counted from the transaction's start, so it was over before the waiter could come."""
-    with beside_a_transaction(context, 2) as (begin, long, [waiter, late]):
-        for key in "pqrs":
-            waiter.send(encode("BLPOP", f"queue:{key}", 0))
-            wait_until(lambda: b"blocked_clients:1" in late.ok("INFO", "clients"), 20, "the waiter to block")
-            begin(("RPUSH", f"queue:{key}", "job"))
-            require(late.call("LPOP", f"queue:{key}") is None, "a later LPOP has taken the waiter's element")
-            require(waiter.reply()[1] == b"job" and long.reply()[-1] == 1, "the element was not passed on")
+    with beside_a_transaction(context, 3) as (begin, long, [late, *waiters]):
+        for key, is_early in itertools.product(("queue:p", "queue:q"), (False, True)):
+            for count, waiter in enumerate(waiters, 1):
+                waiter.send(encode("BLPOP", key, 0))
+                wait_until(lambda count=count: b"blocked_clients:%d" % count in late.ok("INFO", "clients"), 20, "the waiter to block")
+            push = ("RPUSH", key, "first", "second")
+            begin(*((("PING",), push) if is_early else (push,)))
+            require(late.call("LPOP", key) is None, "a later LPOP has taken a waiter's element")
+            require([waiter.reply()[1] for waiter in waiters] == [b"first", b"second"], "the waiters were served out of order")
+            long.reply()
 
 
 @check(timeout=120, shards=(2, 4), only="fulmar")
@@ -248,3 +251,28 @@ def writes_that_wait_for_them_are_paused_too(context):
         require((count := operator.ok("GET", "n")) == b"0" or not was_running, f"{count} writes have run during the pause")
         operator.ok("CLIENT", "UNPAUSE")
         require(sorted(writer.reply() for writer in writers) == list(range(1, 9)), "the writes have not run after the pause")
+
+
+@check(timeout=60, shards=(2,), dispatch=("message",), only="fulmar")
+def a_pause_holds_no_earlier_write_of_its_own_client(context):
+    with context.serve() as server, Connection(server.port, 10) as link:
+        for _ in range(5):
+            replies = pipeline(link, [*(("SET", key, 1) for key in range(40)), ("CLIENT", "PAUSE", 60_000, "WRITE")])
+            require(replies == [b"OK"] * 41 and link.ok("DBSIZE") == 40, f"{replies}")
+            link.ok("CLIENT", "UNPAUSE")
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def a_delayed_flush_deletes_no_later_write(context):
+    """It waits for the long commands, and so must the writes that come after its time."""
+    with context.serve() as server, Connection(server.port, 60) as long, Connection(server.port, 60) as link, ThreadPoolExecutor() as pool:
+        fill(long, 50_000)
+        link.ok("SET", "old", 1)
+        pipeline(long, [("MULTI",), *[("ZINTERCARD", 2, "z", "s")] * 400])
+        link.ok("MCFLUSH", 1)
+        transaction = pool.submit(long.call, "EXEC")
+        time.sleep(1.4)
+        link.ok("SET", "new", 1)
+        transaction.result()
+        time.sleep(0.3)
+        require((values := link.ok("MGET", "old", "new")) == [None, b"1"], f"the old and the new key have {values}")
