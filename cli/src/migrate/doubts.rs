@@ -36,6 +36,8 @@ pub(super) struct Doubts {
     /// Those of hashes in which an increment has created a field, perhaps only in the target. If the source had it,
     /// its expiry there deletes it again, unless it is prolonged.
     restarted: HashSet<u64>,
+    /// Some of the source's hashes have or had fields that expire.
+    pub(super) has_field_ttls: bool,
     /// What stands for a database in those hashes, where a swap or a flush has changed that.
     labels: HashMap<u64, u64>,
     flushes_count: u64,
@@ -100,10 +102,19 @@ impl Doubts {
         if matches!(command, "del" | "unlink") && !has_failed {
             return names.iter().for_each(|name| self.note_deletion(name));
         }
+        self.has_field_ttls |= matches!(command, "hpexpireat" | "hsetex");
+        // The source sends only writes that had an effect.
+        let is_in_vain = |one: &Value| matches!(one, Value::Int(..=0));
         let misses_field = match (command, &names[..], increment) {
             ("hpexpireat" | "hpersist", [name], _) => {
-                let is_missed = |all: &[Value]| all.contains(&Value::Int(-2));
+                let is_missed = |all: &[Value]| all.iter().any(is_in_vain);
                 self.restarted.remove(&self.hash(name)) | reply.as_sequence().is_some_and(is_missed)
+            }
+            ("hsetex", ..) => is_in_vain(reply),
+            // The source's hash may still have a field, and with that its own TTL.
+            ("hdel", ..) => self.has_field_ttls && after[0] == Value::Int(-2),
+            ("rename" | "renamenx" | "copy", [from, _], _) => {
+                self.restarted.contains(&self.hash(from))
             }
             (_, [name], Some(sum)) if *reply == Value::Int(sum) && before[0] == Value::Int(1) => {
                 self.restarted.insert(self.hash(name));
@@ -115,8 +126,9 @@ impl Doubts {
             self.was_right(name, *exists == Value::Int(1), unix_ms)
         };
         let is_right = !has_failed && !misses_field && names.iter().zip(before).all(was_right);
-        let sets_deadline =
-            matches!(command, "set" | "setex" | "psetex" | "restore") || command.contains("expire");
+        let sets_deadline = matches!(command, "set" | "restore")
+            || command.ends_with("setex")
+            || command.contains("expire");
         for (name, deadline) in names.into_iter().zip(after) {
             let deadline = match *deadline {
                 Value::Int(unix_ms @ 0..) => Some(unix_ms),

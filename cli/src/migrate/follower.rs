@@ -79,6 +79,9 @@ impl<'p> Follower<'p> {
             self.replica.read_data(&mut |record| {
                 match record {
                     Record::Key(entry) => self.doubts.note_copy(entry, true),
+                    Record::Part(payload) => {
+                        self.doubts.has_field_ttls |= rdb::is_timed_hash(payload);
+                    }
                     Record::StreamDatabase(database) => self.database = database,
                     _ => {}
                 }
@@ -217,6 +220,12 @@ impl<'p> Follower<'p> {
         let other = name.and_then(|name| key_in_other_database(name, args));
         other.into_iter().for_each(|name| self.doubts.add(name));
         match lookup(args) {
+            // The keys that SORT finds by a pattern may have expired early in the target.
+            Ok(spec) if spec.has_other_keys(args) => {
+                let stored = spec.stored_keys_in(args);
+                stored.for_each(|key| self.doubts.add((self.database, key.to_vec())));
+                Ok(())
+            }
             Ok(spec) if self.select()? => self.push(spec.name, args, spec.keys_in(args).collect()),
             _ => self.doubt_keys_of(args),
         }
