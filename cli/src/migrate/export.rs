@@ -212,7 +212,7 @@ impl Export {
         progress
             .total_count
             .store(scan::count(&mut server)?, Relaxed);
-        read_keys(&mut server, progress, |entry, payload| {
+        let add = |entry: &Entry, payload: &[u8]| {
             if progress.is_ending.load(Relaxed) {
                 return Err(Failure::Interrupted);
             }
@@ -228,7 +228,8 @@ impl Export {
                 count.fetch_add((written != Written::Before).into(), Relaxed);
             }
             Ok(())
-        })?;
+        };
+        scan::refuse_swaps(&mut server, |server| read_keys(server, progress, add))?;
         Ok(writer.finish()?)
     }
 }

@@ -16,7 +16,7 @@ impl Losses {
         let addresses = first.members().unwrap_or_default().into_iter().chain([own]);
         let ask = |address: String| {
             let info = Node::connect(&address, &login)
-                .and_then(|mut node| node.query(&["INFO"], PONG_MAX));
+                .and_then(|mut node| node.query(&["INFO", "all"], PONG_MAX));
             (address, info.ok())
         };
         // Members may be unreachable from here, and each then takes seconds.
@@ -31,15 +31,14 @@ impl Losses {
         }))
     }
 
-    /// A field by the run id of each process, since one may have two addresses.
+    /// A field by the run id of each process, since one may have two addresses. Of a command's field, that is its calls.
     fn counts(&self, name: &str) -> BTreeMap<&str, u64> {
         let infos = self.0.values().flatten();
         infos
             .filter_map(|info| {
-                Some((
-                    info_field(info, "run_id")?,
-                    info_field(info, name)?.parse().ok()?,
-                ))
+                let count = info_field(info, name)?.split(',').next()?;
+                let count = count.trim_start_matches("calls=").parse().ok()?;
+                Some((info_field(info, "run_id")?, count))
             })
             .collect()
     }
@@ -69,6 +68,10 @@ impl Losses {
                 .counts("cluster_provisional")
                 .into_values()
                 .any(|flag| flag > 0)
+    }
+
+    pub(super) fn has_swapped_since(&self, earlier: &Self) -> bool {
+        self.rise_since(earlier, "cmdstat_swapdb") > 0
     }
 
     /// Prints what was lost since these counters were read; false if nothing was.

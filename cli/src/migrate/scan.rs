@@ -68,9 +68,26 @@ pub(super) fn databases_in(info: &str) -> impl Iterator<Item = u64> {
 /// Copies all keys and libraries once.
 pub(super) fn copy(mut source: Pipeline, mut loader: Loader<'_>, progress: &Progress) -> Done {
     copy_libraries(&mut source, &mut loader, progress)?;
-    list(&mut source, progress, |source, keys| {
-        loader.load_payloads(&dump(source, &keys, progress)?)
+    refuse_swaps(&mut source, |source| {
+        list(source, progress, |source, keys| {
+            loader.load_payloads(&dump(source, &keys, progress)?)
+        })
     })
+}
+
+/// Fails if databases are swapped while `read` goes through them.
+pub(super) fn refuse_swaps(
+    server: &mut Pipeline,
+    read: impl FnOnce(&mut Pipeline) -> Done,
+) -> Done {
+    let before = Losses::read(&mut server.node);
+    read(server)?;
+    match Losses::read(&mut server.node).has_swapped_since(&before) {
+        true => Err(Failure::Other(
+            "the source has run SWAPDB meanwhile, so keys may be missing or in the wrong database; begin again".to_owned(),
+        )),
+        false => Ok(()),
+    }
 }
 
 pub(super) fn copy_libraries(

@@ -210,6 +210,48 @@ def followed_under_load(context):
             require_same(state(source.port, source.has_field_ttls), state(server.port, source.has_field_ttls), source.name)
 
 
+PROLONGED_IN_TIME = """
+MSETEX 2 @a 1 @b 2 PX 900; PEXPIRE @a 900000; PERSIST @b
+MSETEX 1 @a 10 PX 900; INCR @a; PERSIST @a
+HSETEX @a PX 900 FIELDS 1 f 10; HINCRBY @a f 1; HPERSIST @a FIELDS 1 f
+HSET @a k 1; HSETEX @a PX 900 FIELDS 1 f 10; HSETEX @a FXX PX 900000 FIELDS 1 f 11
+HSET @a k 1; HSETEX @a PX 900 FIELDS 1 f 10; HINCRBY @a f 1; RENAME @a @b; HPERSIST @b FIELDS 1 f
+HSET @a k 1; HSETEX @a PX 900 FIELDS 1 f 10; HINCRBYFLOAT @a f 1.5; HPEXPIRE @a 900000 GT FIELDS 1 f
+HSET @a f 1 k 1; PEXPIRE @a 900000; HPEXPIRE @a 900 FIELDS 1 f; HDEL @a k; HSET @a g 1
+RPUSH @a 1; SET @w1 x PX 900; SORT @a GET @w* STORE @b
+"""
+
+
+@check(timeout=60, **ONCE)
+def followed_with_a_lag_above_the_ttls(context):
+    """The target lets such keys and fields expire on arrival, although the source has used or prolonged them."""
+    with context.serve_newer_referee() as source, context.serve() as server, Connection(source.port) as link:
+        link.ok("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+        follower = following(context, source.port, server.port)
+        wait_until(lambda: is_following(follower), 15, "it follows")
+        follower.signal(signal.SIGSTOP)
+        for number, line in enumerate(PROLONGED_IN_TIME.strip().splitlines()):
+            send_all(link, [text.split() for text in line.replace("@", f"{number}:").split("; ")])
+        time.sleep(1.2)
+        follower.signal(signal.SIGCONT)
+        switch(follower)
+        require_same(state(source.port, True), state(server.port, True), "after the switch")
+
+
+@check(timeout=60, **ONCE)
+def a_swap_during_a_scan_is_an_error(context):
+    with context.serve() as source, context.serve() as server, Connection(source.port) as link, tempfile.TemporaryDirectory() as folder:
+        for database in 1, 0:
+            send_all(link, [("SELECT", database), *(("SET", f"{database}:{number}", os.urandom(100)) for number in range(2_000))])
+        own, other = f"127.0.0.1:{source.port}", f"127.0.0.1:{server.port}"
+        for args in ("export", f"{folder}/dump.rdb", "--node", own), ("import", "--from", own, "--scan", "--node", other):
+            link.ok("CONFIG", "RESETSTAT")
+            copier = Server.spawn([context.server, *args, "--rate", "200KiB"])
+            wait_until(lambda: b"cmdstat_dump" in link.ok("INFO", "commandstats"), 15, "it reads keys")
+            link.ok("SWAPDB", 0, 1)
+            require(copier.wait(30) == 3 and "SWAPDB" in copier.output("stderr") and not os.listdir(folder), copier.log_tail())
+
+
 @check(timeout=60, **ONCE)
 def followed_without_psync(context):
     """Also through the changes for which tracking names no key. The target's own keys stay."""
