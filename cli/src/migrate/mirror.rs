@@ -241,9 +241,30 @@ impl<'p> Mirror<'p> {
             Ok(FromRedisValue::from_redis_value(reply).unwrap_or_default())
         };
         let states = [read(target)?, read(source)?, read(target)?];
-        Ok(states.is_sorted_by(|old, new| {
+        let has_same_values = states.is_sorted_by(|old, new| {
             new.iter()
                 .all(|(field, value)| old.get(field) == Some(value))
+        });
+        let fields = Vec::from_iter(states[2].keys().map(Vec::as_slice));
+        Ok(has_same_values && self.has_same_deadlines(key, &fields)?)
+    }
+
+    /// Those of a hash, and of these fields. What has expired on either side is left out.
+    fn has_same_deadlines(&mut self, key: &[u8], fields: &[&[u8]]) -> Done<bool> {
+        let count = fields.len().to_string();
+        let of_fields = [&[b"HPEXPIRETIME", key, b"FIELDS", count.as_bytes()], fields].concat();
+        let read = |server: &mut Pipeline| -> Done<Vec<i64>> {
+            let ttl = i64::from_redis_value(server.call(&[b"PTTL", key], is_passing_or_unknown)?);
+            let others = Vec::from_redis_value(server.call(&of_fields, is_passing_or_unknown)?);
+            Ok(Vec::from_iter(
+                ttl.into_iter().chain(others.unwrap_or_default()),
+            ))
+        };
+        let (source, target) = (read(&mut self.source)?, read(&mut self.loader.target)?);
+        Ok(source.into_iter().zip(target).all(|pair| match pair {
+            (-2, _) | (_, -2) | (-1, -1) => true,
+            (-1, _) | (_, -1) => false,
+            (one, other) => one.abs_diff(other) < DEADLINE_SLACK_MS,
         }))
     }
 

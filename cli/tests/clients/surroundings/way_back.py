@@ -304,3 +304,19 @@ def an_expiry_is_no_write_to_its_namesake(context):
             while write and follower.is_alive():
                 link.ok(write[0], listener.reply()[2], *write[1:])
             equal(follower.wait(30), int(bool(write)), f"the exit code with {write}: {follower.output('stdout')}")
+
+
+@check(timeout=60, **ONCE)
+def a_changed_ttl_of_a_hash_is_a_write(context):
+    """Such a hash is also reported when one of its fields expires, which is no write."""
+    with context.serve() as server, Connection(server.port) as link, context.serve_newer_referee() as target, Connection(target.port) as other:
+        for change in "HEXPIRE @ 9999 FIELDS 1 f", "HPERSIST @ FIELDS 1 f", "EXPIRE @ 9999":
+            other.ok("FLUSHALL")
+            send_all(link, [("FLUSHALL",), *(("HSETEX", key, "EX", 100, "FIELDS", 2, "f", 1, "g", 1) for key in range(2_000))])
+            follower, keys = exporting(context, server.port, target.port), iter(range(2_000))
+            wait_until(lambda follower=follower: is_following(follower), 15, "it follows")
+            follower.signal(signal.SIGINT)
+            while follower.is_alive():
+                link.ok(*change.replace("@", str(next(keys))).split())
+                time.sleep(0.02)
+            require(follower.wait(1) == 1 and "do not switch" in follower.output("stdout"), f"{change}: {follower.log_tail()}")
