@@ -43,11 +43,13 @@ struct Node {
 pub(super) fn even_out(topology: &Topology, handovers_max: usize) -> Option<Step> {
     let mut cores = Cores::new(topology);
     let (mut handovers, mut failures) = (Vec::new(), 0);
-    for core in cores.overloaded() {
+    let mut overloaded = VecDeque::from(cores.overloaded());
+    while let Some(core) = overloaded.pop_front() {
         let is_needed = cores.cost(core, 0) > 0 && failures < FAILURES_MAX;
         match is_needed.then(|| cores.find_cycle(core, &handovers)) {
             Some(Some(cycle)) if handovers.len() + cycle.len() <= handovers_max => {
                 handovers.extend(cycle.into_iter().map(|pass| cores.apply(pass)));
+                overloaded.push_back(core);
             }
             Some(_) => failures += 1,
             None => {}

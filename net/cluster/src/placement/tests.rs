@@ -635,6 +635,23 @@ fn primaries_are_spread_over_the_cores_of_each_node() {
 }
 
 #[test]
+fn a_few_uneven_cores_take_few_steps() {
+    let mut cluster = Cluster::grown(2, 1);
+    cluster.decide(|parts| {
+        parts.members.iter_mut().for_each(|one| one.cores = 2);
+        for (range, copies) in Range::all().zip(&mut parts.table) {
+            let core = ShardIndex::home_of(range, 2).index();
+            copies.primary = parts.members[core].id;
+            copies.replicas[0] = parts.members[1 - core].id;
+        }
+    });
+    let moved = cluster.settle(Limits::default());
+    assert!(moved.handovers > 800);
+    let steps_min = moved.handovers.div_ceil(Limits::default().handovers_max);
+    assert_eq!(moved.steps, steps_min);
+}
+
+#[test]
 fn a_spread_cluster_becomes_whole_without_a_shortage() {
     for (nodes, replicas) in [(2, 0), (3, 1), (5, 2), (6, 3)] {
         let mut cluster = Cluster::grown(nodes, replicas);
