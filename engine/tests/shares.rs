@@ -189,6 +189,21 @@ fn at_its_maximum_a_share_evicts_its_own_items_or_refuses() {
 }
 
 #[test]
+fn a_late_cache_gives_up_nothing_for_an_excess_that_is_gone() {
+    let mut node = Node::new(vec![share("pages", (0, 8), Eviction::Lru)]);
+    node.write("pages", 6_000, 1_000);
+    node.set_shares(vec![share("pages", (0, 5), Eviction::Lru)]);
+    let (id, excess) = (
+        node.shares.find("pages").expect("a share"),
+        node.used("pages") - 5 * MIB,
+    );
+    node.caches[0].shrink_share(id, excess);
+    node.caches[1].shrink_share(id, excess / 2);
+    node.settle();
+    assert_eq!(node.used("pages"), 5 * MIB);
+}
+
+#[test]
 fn a_new_rule_protects_items_before_they_have_moved() {
     let mut node = Node::new(Vec::new());
     node.write("shop", 3_000, 400);

@@ -20,6 +20,8 @@ pub(in crate::cache) struct Ledger {
     samples_count: usize,
     /// See [`Cache::shrink_share`].
     pub(super) pages_max: Option<usize>,
+    /// That order was given while the share was above its maximum.
+    pub(super) is_for_excess: bool,
     /// This cache's estimates for both kinds of [strays](crate::shares::Strays).
     pub(super) stray_bytes: [usize; 2],
 }
@@ -35,6 +37,7 @@ impl Ledger {
             gap: 1,
             samples_count: 0,
             pages_max: None,
+            is_for_excess: false,
             stray_bytes: [0; 2],
         }
     }

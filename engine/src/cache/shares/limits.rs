@@ -20,12 +20,22 @@ impl Cache {
     }
 
     /// Has [`advance`](Self::advance) take so much from a share, in place of what is left of the last such call.
+    /// A share above its maximum shrinks only as far as that: if this cache is late, the others may have paid for it.
     pub fn shrink_share(&mut self, share: ShareId, bytes: usize) {
         let pages_max = self
             .slab
             .pages_of(share)
             .saturating_sub(bytes.div_ceil(PAGE_BYTES));
-        self.ledgers[share.index()].pages_max = (bytes > 0).then_some(pages_max);
+        let is_for_excess = bytes > 0 && self.has_excess(share);
+        let ledger = &mut self.ledgers[share.index()];
+        (ledger.pages_max, ledger.is_for_excess) =
+            ((bytes > 0).then_some(pages_max), is_for_excess);
+    }
+
+    fn has_excess(&self, share: ShareId) -> bool {
+        self.used_bytes(share)
+            .saturating_sub(self.shares[share].bytes_max)
+            >= PAGE_BYTES
     }
 
     /// [`oldest_idle_bytes`](Self::oldest_idle_bytes) for one share.
@@ -48,7 +58,8 @@ impl Cache {
         else {
             return false;
         };
-        if self.slab.pages_of(share) <= pages_max || !self.empty_page_of(share) {
+        let is_paid = self.ledgers[share.index()].is_for_excess && !self.has_excess(share);
+        if is_paid || self.slab.pages_of(share) <= pages_max || !self.empty_page_of(share) {
             self.shrink_share(share, 0);
         }
         true
