@@ -3,6 +3,7 @@
 //! # Invariants
 //! 1. A cut is queued for all shards in one step, or for none.
 //! 2. None is queued while the shards seal its sender or change their primary, and each applies its queue before it does so.
+//! 3. None is queued behind one of a newer connection. Its coverage would release what the shards hold back for that one.
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
@@ -74,6 +75,13 @@ impl ArrivingCut {
     pub(crate) fn is_complete(&self) -> bool {
         self.batches.len() >= self.cut.batches_count as usize
     }
+
+    /// The session of its first batch from the sender's core 0. That core begins higher sessions on each new connection.
+    pub(crate) fn session(&self) -> Option<u64> {
+        let mut headers = self.batches.iter().map(|batch| batch.header);
+        let first = headers.find(|header| header.from.core.core == ShardIndex(0))?;
+        Some(first.session)
+    }
 }
 
 /// The sender's windows bound the queues, since a batch is acknowledged only when it is applied.
@@ -89,6 +97,8 @@ struct State {
     primary: Option<Start>,
     epoch: Epoch,
     is_paused: bool,
+    /// That of its newest connection.
+    first_session: u64,
     /// Those of its last cut.
     labels: Option<Labels>,
     coverage: Option<Coverage>,
@@ -131,12 +141,14 @@ impl IncomingCuts {
         }
     }
 
-    /// Queues a complete cut, and calls `wake` with its shards. One of a former primary is dropped. False if it must wait
-    /// for a topology.
+    /// Queues a complete cut, and calls `wake` with its shards. False if it must wait for a topology.
+    ///
+    /// A cut of a former primary is dropped. So is one of a replaced connection, which is known by the
+    /// [session](ArrivingCut::session) of its first cut.
     pub(crate) fn admit(
         &self,
         cut: &mut ArrivingCut,
-        from: Start,
+        (from, first_session): (Start, Option<u64>),
         mut wake: impl FnMut(ShardIndex),
     ) -> bool {
         let state = &mut *lock(&self.state);
@@ -148,9 +160,11 @@ impl IncomingCuts {
         {
             return false;
         }
-        if state.primary != Some(from) {
+        let first_session = first_session.unwrap_or(state.first_session);
+        if state.primary != Some(from) || first_session < state.first_session {
             return true;
         }
+        state.first_session = first_session;
         let coverage = cut.cut.coverage;
         let is_held = coverage.is_some_and(Coverage::is_held);
         if !is_held {
@@ -198,7 +212,7 @@ impl IncomingCuts {
         let state = &mut *lock(&self.state);
         (state.primary, state.epoch, state.is_paused, state.labels) =
             (primary_of(topology), topology.epoch(), false, None);
-        state.coverage = None;
+        (state.coverage, state.first_session) = (None, 0);
         state.is_exact &= topology.is_whole();
         state.primary == Some(own) && !std::mem::replace(&mut state.is_exact, true)
     }
@@ -300,4 +314,32 @@ impl IncomingCuts {
 fn primary_of(topology: &Topology) -> Option<Start> {
     let member = topology.member(topology.sole_primary()?)?;
     Some((member.id, member.incarnation))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_cut_of_a_replaced_connection_releases_nothing() {
+        let (cuts, primary) = (IncomingCuts::new(2), (NodeId(1), Incarnation(1)));
+        lock(&cuts.state).primary = Some(primary);
+        let coverage_after = |first_session, coverage| {
+            let mut frame = Vec::new();
+            Cut {
+                batches_count: 0,
+                is_exact: coverage == Coverage::Whole,
+                labels: Labels::default().to_bits(),
+                coverage: Some(coverage),
+            }
+            .encode(&mut frame);
+            let mut cut = ArrivingCut::begin(&frame, 2).unwrap();
+            assert!(cuts.admit(&mut cut, (primary, Some(first_session)), |_| ()));
+            lock(&cuts.state).coverage.unwrap()
+        };
+        assert_eq!(coverage_after(2, Coverage::Whole), Coverage::Whole);
+        assert!(coverage_after(3, Coverage::CatchingUp).is_held());
+        assert!(coverage_after(2, Coverage::Whole).is_held());
+        assert_eq!(coverage_after(3, Coverage::Whole), Coverage::Whole);
+    }
 }

@@ -77,6 +77,8 @@ pub(crate) struct InboundNodeSession {
     sent_ms: Option<u64>,
     lateness: Lateness,
     cut: Option<ArrivingCut>,
+    /// That of its first cut.
+    first_session: Option<u64>,
     /// Since when the other node has had a newer topology than this one.
     ahead_since: Option<Time>,
     /// Stands in for each of its clients in turn.
@@ -118,6 +120,7 @@ impl InboundNodeSession {
             sent_ms: None,
             lateness: Lateness::default(),
             cut: None,
+            first_session: None,
             ahead_since: None,
             blocked: Vec::new(),
             tickets: Tickets::default(),

@@ -131,9 +131,9 @@ impl InboundNodeSession {
             return None;
         };
         let cuts = &context.dispatcher.process().incoming_cuts;
-        if !cuts.admit(cut, (from.node, from.incarnation), |shard| {
-            context.dispatcher.note_written(shard);
-        }) {
+        self.first_session = self.first_session.or_else(|| cut.session());
+        let sender = ((from.node, from.incarnation), self.first_session);
+        if !cuts.admit(cut, sender, |shard| context.dispatcher.note_written(shard)) {
             return self.await_topology(context).or(Some(Stop::Close));
         }
         (self.cut, self.ahead_since) = (None, None);
