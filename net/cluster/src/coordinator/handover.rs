@@ -253,6 +253,10 @@ impl Coordinator {
             table.push(copies);
         }
         needed.extend(self.replace_leavers(topology, (leaving, &stayers), &mut table));
+        if self.config.needs_replicas && !change.joiners.iter().all(Member::is_vote_only) {
+            // Their ranges may find a replica only at a joiner, which can get copies from the next epoch on.
+            needed.extend(leaving.keys());
+        }
         let is_done =
             |(id, waited): (&NodeId, &bool)| (*waited || !needed.contains(id)).then_some(*id);
         change.removed = leaving.iter().filter_map(is_done).collect();

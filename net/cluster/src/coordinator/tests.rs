@@ -778,6 +778,18 @@ fn a_cluster_is_not_stopping_if_the_member_that_was_to_stay_fails_during_the_dra
 }
 
 #[test]
+fn a_leaver_waits_for_a_joiner_if_ranges_need_replicas() {
+    let both = topology_of(5, &[2, 1], copies(2, &[1], &[], 4));
+    for needs_replicas in [false, true] {
+        let mut coordinator = member_of(both.clone(), Minority::Serve);
+        coordinator.set_needs_replicas(needs_replicas);
+        coordinator.handle_message(START, envelope(1, Message::Leave));
+        let (change, _) = coordinator.moves_wanted(&both, vec![member(3)]).unwrap();
+        assert_eq!(change.removed.is_empty(), needs_replicas);
+    }
+}
+
+#[test]
 fn a_junior_member_sees_from_the_decision_that_the_cluster_is_stopping() {
     let all = topology_of(5, &[1, 3, 4, 5, 2], copies(1, &[2], &[], 4));
     let mut coordinator = member_of(all, Minority::Serve);
