@@ -45,8 +45,8 @@ def scans_through_a_restart(context):
         listing = "return redis.call('KEYS', ARGV[1])"
         require("only its own node" in str(link.call("EVAL", listing, 1, tag, "name:*")), "KEYS in a script")
         equal(len(link.ok("EVAL", listing, 1, tag, f"{tag}*")), 3, "the keys of one hash tag")
-        for flush in "FLUSHALL", "FLUSHDB":
-            require("only its own node" in str(link.call("EVAL", f"return redis.call('{flush}')", 0)), f"{flush} in a script")
+        for flush in ["FLUSHALL"], ["FLUSHDB"], ["MCFLUSH", 0]:
+            require("only its own node" in str(link.call("EVAL", "return redis.call(unpack(ARGV))", 0, *flush)), f"{flush} in a script")
         equal(link.ok("EXISTS", *NAMES), len(NAMES), "the keys after the refused flushes")
 
 

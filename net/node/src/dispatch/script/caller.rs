@@ -430,7 +430,7 @@ impl Caller<'_, '_, '_> {
         let cluster = self.shards.publisher.process.cluster.as_ref()?;
         let view = cluster.views.current().filter(|_| !cluster.is_whole())?;
         let has_others = *view.key_holders != [view.own()];
-        if matches!(spec.name, "flushall" | "flushdb") {
+        if matches!(spec.name, "flushall" | "flushdb" | "mcflush") {
             return has_others.then_some(FOREIGN_FLUSH);
         }
         let pattern = listed_pattern(spec, args)?;
