@@ -41,13 +41,13 @@ impl DelayedFlush {
         };
     }
 
-    pub(crate) fn is_due(self, now: Now) -> bool {
-        self.at.is_some_and(|at| at <= now.time)
+    pub(crate) fn is_due(self, now: Time) -> bool {
+        self.at.is_some_and(|at| at <= now)
     }
 
     /// True once, when its time has come.
     pub(crate) fn take_due(&mut self, now: Now) -> bool {
-        self.is_due(now) && self.at.take().is_some()
+        self.is_due(now.time) && self.at.take().is_some()
     }
 
     /// For another node, whose clocks differ: when it was asked for, and perhaps the milliseconds that are left.

@@ -147,8 +147,8 @@ impl Shard {
     /// Whether a long command has this key. All count as locked while a delayed flush waits for long commands, since it must not
     /// delete what is written after its time.
     pub fn is_locked(&self, key: &[u8]) -> bool {
-        let is_flush_due = || (self.delayed_flush.at).is_some_and(|at| at <= self.cache.time());
-        self.consumers.locks.has_key(key) || self.has_locks() && is_flush_due()
+        self.consumers.locks.has_key(key)
+            || self.has_locks() && self.delayed_flush.is_due(self.cache.time())
     }
 
     /// Whether a long command may have a key in this one's range.

@@ -377,7 +377,9 @@ impl Shard {
     /// Executes the delayed flush, if its time has come and nothing is in its way.
     pub(crate) fn flush_if_due(&mut self, now: Now) {
         let may_write = self.can_write_all() && self.reservations.is_empty() && !self.has_locks();
-        if may_write && self.delayed_flush.is_due(now) && self.revoke_leases(Written::All, now.time)
+        if may_write
+            && self.delayed_flush.is_due(now.time)
+            && self.revoke_leases(Written::All, now.time)
         {
             self.delayed_flush.take_due(now);
             self.begin_command(now);
