@@ -469,7 +469,9 @@ def in_a_cluster(context):
             return link
 
         first.call("ACL", "SETUSER", "ann", "on", ">pw", "~a*", "+@all", "-append")
-        second.call("ACL", "SETUSER", "bob", "on", ">pw", "~*", "+@all")
+        second.call("ACL", "SETUSER", "bob", "on", ">pw", "~*", "+@all", "(~tmp(*) +del)")
+        refusal = second.call("ACL", "SETUSER", "bob", *[f"(~{'x' * 1_000})"] * 1_100)
+        require("at most 1 MB" in str(refusal), f"rules that no other node could get: {refusal}")
         wait_until(lambda: known(b"ann", b"bob"), context.patience(2), "all nodes know both")
         links = [connect(node, port) for node in cluster.nodes
                  for port in (node.port, node.client_port, node.replica_port)]

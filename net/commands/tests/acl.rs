@@ -173,6 +173,23 @@ fn a_command_needs_the_right_to_it_and_to_its_keys() {
 }
 
 #[test]
+fn any_pattern_reaches_other_nodes_and_files_unchanged() {
+    let mut rng = fastrand::Rng::with_seed(1);
+    for _ in 0..300 {
+        let text: Vec<u8> = (0..rng.usize(1..5))
+            .map(|_| *rng.choice(b"()'\"\\*x\xff").unwrap())
+            .collect();
+        let (root, quoted) = ([b"~", &*text].concat(), text.escape_ascii());
+        let selector = format!(r#"("~{quoted}" "&{quoted}" "+select|{quoted}" +del)"#);
+        let (mut users, mut other, mut loaded) = <(Users, Users, Users)>::default();
+        users.set(b"u", &[&root, selector.as_bytes()]).unwrap();
+        other.adopt(&users.shared_line(b"u", None).unwrap(), None);
+        loaded.load(&users.to_file()).unwrap();
+        assert_eq!((&other, &loaded), (&users, &users), "{selector}");
+    }
+}
+
+#[test]
 fn a_file_is_read_whole_or_not_at_all() {
     let mut users = Users::default();
     users.set(b"old", &[b"on"]).expect("rules");

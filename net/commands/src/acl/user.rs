@@ -404,8 +404,19 @@ impl User {
                 .map(|(name, rate)| format!("{name}={rate}").into_bytes()),
         );
         words.push(self.root.describe());
-        let selectors = self.selectors.iter();
-        words.extend(selectors.map(|one| [b"(", &*one.describe(), b")"].concat()));
+        words.extend(self.selectors.iter().map(|selector| {
+            let rules = selector.describe();
+            let rules = Vec::from_iter(rules.split(|&byte| byte == b' ').map(quoted_if_needed));
+            [b"(", &*rules.join(&b' '), b")"].concat()
+        }));
         words.join(&b' ')
+    }
+}
+
+/// A selector's rule as it reads back: a `)` at its end would close the selector, and a quote in it would begin a string.
+fn quoted_if_needed(rule: &[u8]) -> Vec<u8> {
+    match rule.ends_with(b")") || rule.iter().any(|byte| b"'\"".contains(byte)) {
+        true => format!("\"{}\"", rule.escape_ascii()).into_bytes(),
+        false => rule.to_vec(),
     }
 }

@@ -169,7 +169,7 @@ pub(super) fn answer(
             reply.ok();
         }
         AclCommand::SetUser { name, rules } => {
-            process.access.change(|users| users.set(name, rules))?;
+            process.access.set_user(name, rules)?;
             reply.ok();
         }
         AclCommand::Users => {

@@ -21,6 +21,8 @@ use crate::locks::lock;
 
 /// The file in the node directory with the latest change of each user.
 const RECORDS_NAME: &str = "users.records";
+/// A user's record must fit one message to other nodes.
+const LINE_BYTES_MAX: usize = 1_000_000;
 
 pub(crate) struct Access {
     host: Arc<dyn Host>,
@@ -129,6 +131,20 @@ impl Access {
             change(users)?;
             self.record_changes(before, users);
             Ok(())
+        })
+    }
+
+    /// ACL SETUSER.
+    pub(crate) fn set_user(&self, name: &[u8], rules: &[&[u8]]) -> Result<(), CommandError> {
+        self.change(|users| {
+            users.set(name, rules)?;
+            let shared = users.get(name).filter(|_| self.cluster.is_some());
+            match shared.is_some_and(|user| user.line().len() > LINE_BYTES_MAX) {
+                true => Err(CommandError::Other(
+                    "In a cluster, a user's rules may take at most 1 MB. Use fewer patterns",
+                )),
+                false => Ok(()),
+            }
         })
     }
 
