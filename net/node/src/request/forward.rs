@@ -7,6 +7,7 @@ use fulmar_commands::acl::User;
 use fulmar_commands::table::{CommandId, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
+use fulmar_protocol::memcached::{self, ItemCommand};
 use fulmar_shard::{Access, Outcome, Purpose, UNASKED_BYTES_MAX};
 
 use super::{Client, Context, Origin, Request};
@@ -17,14 +18,36 @@ use crate::forward::forwards::{Destination, Failure, Forward, Redirection, Targe
 use crate::forward::reply_need::ReplyNeed;
 use crate::shards::contenders::Contender;
 use crate::shards::message;
+use crate::wire::form::ReplyForm;
 use crate::wire::output::Output;
 use crate::wire::pending::Pending;
 use crate::wire::replies::Replies;
 
 impl Client {
-    /// Reserves the place of the reply, and sends the command.
+    /// Sends the command to another node. If memcached's `set` finds no memory here, its old value must go all the same.
     #[inline(never)]
     pub(super) fn forward(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        node: NodeId,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (sent, args) = (self.send_to(request, node, context), request.argv.args);
+        if matches!(sent, Err(Halt::Refuse(CommandError::OutOfMemory)))
+            && request.spec.id == CommandId::MCSET
+            && memcached::Request::parse(args[2], args[3]).is_some_and(|one| one.is_plain_set())
+        {
+            let (deletion, chains) = (ItemCommand::silent_deletion(args[1]), &mut Vec::new());
+            let form = ReplyForm::Memcached(deletion.form);
+            let request = &mut Request::of(CommandId::MCDEL.spec(), deletion.args(), chains, form);
+            self.send_to(request, node, context)?;
+        }
+        sent
+    }
+
+    /// Reserves the place of the reply, and sends the command.
+    #[inline(always)]
+    fn send_to(
         &mut self,
         request: &mut Request<'_, '_>,
         node: NodeId,
@@ -219,11 +242,7 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         _ if is_unknown => Returned::Failed(Failure::Unknown),
         Ok(replies)
             if replies.is_empty()
-                && !matches!(
-                    form,
-                    crate::wire::form::ReplyForm::Silent
-                        | crate::wire::form::ReplyForm::Memcached(_)
-                ) =>
+                && !matches!(form, ReplyForm::Silent | ReplyForm::Memcached(_)) =>
         {
             Returned::Detached
         }

@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
+use super::encoder::Shape;
 use super::{KEY_BYTES_MAX, ReplyForm, Ttl};
 
 /// One of the five commands that execute requests on a key. Users' rights tell them apart.
@@ -55,6 +56,15 @@ impl<'a> ItemCommand<'a> {
             is_base64: false,
             args: [access.name().as_bytes(), key, verb, rest, &[]],
         }
+    }
+
+    /// Deletes a key without a reply.
+    pub fn silent_deletion(key: &'a [u8]) -> Self {
+        Self::new(
+            Access::Delete,
+            [key, b"delete", &[]],
+            ReplyForm::text(Shape::Silent),
+        )
     }
 
     /// Its name and arguments; the key as it was sent.

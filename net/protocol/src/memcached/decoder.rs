@@ -308,11 +308,7 @@ impl Decoder {
         let end = if is_text { LINE_END } else { &[] };
         if value_bytes > limits.value_bytes_max {
             self.drop_next((value_bytes + end.len()) as u64);
-            let mut deletion = ItemCommand::new(
-                Access::Delete,
-                [command.args[1], b"delete", &[]],
-                ReplyForm::text(Shape::Silent),
-            );
+            let mut deletion = ItemCommand::silent_deletion(command.args[1]);
             deletion.is_base64 = command.is_base64;
             return (
                 Decoded::TooLarge(
