@@ -471,7 +471,11 @@ fn store_if(
     if let Some(outcome) = refusal {
         return reply(call, request, outcome, &Facts::default());
     }
-    let event = Some(KeyEvent::Set).filter(|_| !attributes.is_hidden());
+    let event = match found {
+        _ if !attributes.is_hidden() => Some(KeyEvent::Set),
+        Found::String(old) if !old.attributes.is_hidden() => Some(KeyEvent::Del),
+        _ => None,
+    };
     entry.store_item(
         call.values.take(ItemCommand::VALUE)?,
         (expiry, attributes),
