@@ -1,11 +1,21 @@
 //! memcached's `flush_all` with a delay. Each `flush_all` replaces the one before, also on a node that was away.
 
-use fulmar_engine::Time;
+use fulmar_cluster::Range;
+use fulmar_cluster::replication::{Replication, Role};
+use fulmar_engine::{Database, Time};
 
-use crate::Now;
+use crate::hot_keys::Written;
+use crate::{Change, Now, Shard};
 
 /// Nodes execute one command, and later its flush, at most this far apart.
 const SPREAD_MS: u64 = 1_000;
+/// A flush waits for a tick and for leases, and must not delete what is written after its time. So it begins this early.
+/// memcached's begins up to a second early.
+pub(crate) const EARLY_MS: u64 = 400;
+/// A node that flushes this late has stalled, so others may have flushed in its place.
+const LATE_MS: u64 = 500;
+/// A replica waits this long for its sole primary's flush, to do it itself if it is promoted meanwhile.
+const AWAITED_MS: u64 = 10_000;
 
 /// What is known of the last `flush_all`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,6 +74,39 @@ impl DelayedFlush {
             asked_unix_ms: numbers.next()?,
             at: numbers.next().map(|ms| Time(now.time.0.saturating_add(ms))),
         })
+    }
+}
+
+impl Shard {
+    /// Executes the delayed flush, if its time has come and nothing is in its way.
+    pub(crate) fn flush_if_due(&mut self, now: Now) {
+        let Some(at) = self.delayed_flush.at.filter(|&at| at <= now.time) else {
+            return;
+        };
+        let (late_ms, whole) = (
+            now.time.0 - at.0,
+            self.replication().filter(|one| one.is_whole()),
+        );
+        let is_done = (whole.and_then(Replication::followed_flush_at))
+            .is_some_and(|done| done.0 + SPREAD_MS >= at.0);
+        if is_done || self.has_other_primary() {
+            let is_replica =
+                |one: &Replication| Range::all().any(|range| one.role(range) == Role::Replica);
+            if is_done || late_ms > AWAITED_MS || !whole.is_some_and(is_replica) {
+                self.delayed_flush.at = None;
+            }
+            return;
+        }
+        let may_write = self.can_write_all() && self.reservations.is_empty() && !self.has_locks();
+        if may_write && self.revoke_leases(Written::All, now.time) {
+            self.delayed_flush.at = None;
+            self.begin_command(now);
+            if late_ms > LATE_MS {
+                self.expect_repeated_flush();
+            }
+            self.flush(Some(Database::FIRST), now);
+            self.emit(|| Change::AllShards, now);
+        }
     }
 }
 

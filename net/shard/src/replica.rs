@@ -118,9 +118,10 @@ impl Replica {
                 self.log_write(cache, key, (effect, Intent::of(cause)), now);
             }
             Change::Flush(database) => {
-                self.track_flush(database);
+                let invalidates = self.track_flush(database);
+                let label = database.map(|one| self.labels.of(one));
                 self.replication
-                    .log_flush(database.map(|one| self.labels.of(one)), now.cluster_time());
+                    .log_flush(label, invalidates, now.cluster_time());
             }
             Change::Swap(both) => self.log_swap(both, cache, now),
             Change::Boundary => {

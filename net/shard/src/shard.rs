@@ -9,7 +9,7 @@ use fulmar_engine::{Cache, Chain, Config, ConfigError, Database, Key, Time};
 use crate::change::{Consumer, Consumers};
 use crate::compression::Compression;
 use crate::delayed_flush::DelayedFlush;
-use crate::hot_keys::{HotKeys, Leases, Use, Written};
+use crate::hot_keys::{HotKeys, Leases, Use};
 use crate::keyspace::KeptReads;
 use crate::keyspace::memo::Memo;
 use crate::memory::Charge;
@@ -21,8 +21,7 @@ use crate::transfer::CopyTarget;
 use crate::undo::UndoLog;
 use crate::watch::{WatchToken, WatchesFull};
 use crate::{
-    Budget, Change, Databases, Held, MemcachedCounts, Now, Pace, Random, Reservations, ShardStats,
-    Waiter,
+    Budget, Databases, Held, MemcachedCounts, Now, Pace, Random, Reservations, ShardStats, Waiter,
 };
 
 /// The most bytes of scratch space that are kept between commands.
@@ -372,20 +371,6 @@ impl Shard {
     pub fn detect_hot_keys(&mut self, per_second: u32) {
         let seed = self.random.next();
         self.hot_keys = HotKeys::new(per_second, seed);
-    }
-
-    /// Executes the delayed flush, if its time has come and nothing is in its way.
-    pub(crate) fn flush_if_due(&mut self, now: Now) {
-        let may_write = self.can_write_all() && self.reservations.is_empty() && !self.has_locks();
-        if may_write
-            && self.delayed_flush.is_due(now.time)
-            && self.revoke_leases(Written::All, now.time)
-        {
-            self.delayed_flush.take_due(now);
-            self.begin_command(now);
-            self.flush(Some(Database::FIRST), now);
-            self.emit(|| Change::AllShards, now);
-        }
     }
 
     /// Measures the hot keys and flushes if the time has come, and drops abandoned work. To be called at every tick.

@@ -19,6 +19,8 @@ pub(super) struct Copies {
     pub(super) filled_at: Option<Time>,
     /// A primary has flushed all databases of one of them.
     pub(super) was_flushed: bool,
+    /// When a primary last flushed any database of one of them.
+    pub(super) flushed_at: Option<Time>,
     /// Those that may have parts of transactions.
     torn: RangeSet,
     /// A replica awaits a value that it has not evicted, and may have the rest of that value's transaction.
@@ -54,6 +56,7 @@ impl Copies {
             refills: BTreeMap::new(),
             filled_at: None,
             was_flushed: false,
+            flushed_at: None,
             torn: RangeSet::EMPTY,
             awaits_values: false,
             partial_until: None,

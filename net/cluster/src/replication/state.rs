@@ -264,9 +264,12 @@ impl Replication {
     /// Notes that a command has emptied all ranges of this core. Ranges whose primary this node is are
     /// emptied on their followers, too. Copies of others' ranges are filled again by their primaries.
     /// Only a sole primary may name one database, by its `label`.
-    pub fn log_flush(&mut self, label: Option<u8>, now: Time) {
+    pub fn log_flush(&mut self, label: Option<u8>, invalidates: bool, now: Time) {
         for place in 0..self.copies.count() {
             let range = self.copies.at(place).range;
+            if !invalidates && self.is_primary(range) {
+                self.spare_other_copies();
+            }
             self.log(range, LogKind::Flushed(label), now);
         }
         // Also the copies without a role, which were kept for this node's return.
@@ -465,6 +468,11 @@ impl Replication {
     /// Whether a primary has sent a flush of all databases since the last call.
     pub fn take_flush(&mut self) -> bool {
         std::mem::take(&mut self.copies.was_flushed)
+    }
+
+    /// When a primary's flush of any database last arrived here.
+    pub fn followed_flush_at(&self) -> Option<Time> {
+        self.copies.flushed_at
     }
 
     /// Whether it is receiving full syncs.

@@ -381,5 +381,6 @@ impl Shard {
                 self.emit(|| Change::Range(range), now);
             }
         }
+        self.flush_if_due(now);
     }
 }

@@ -275,6 +275,7 @@ impl Keyspace<'_> {
 
     /// Does that to the first database at this time, and no longer at one that was given before.
     pub fn flush_at(&mut self, time: Time) {
+        let time = Time(time.0.saturating_sub(crate::delayed_flush::EARLY_MS));
         let (is_now, now) = (time <= self.now.time, self.now);
         self.shards
             .at(0)

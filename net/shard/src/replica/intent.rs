@@ -50,6 +50,8 @@ pub(super) struct Hints {
     pub(super) is_next_building: bool,
     /// The hash of the last key that was written so, and when.
     last_built: Option<(u64, Time)>,
+    /// The next flush may have been done by other nodes.
+    is_flush_repeated: bool,
 }
 
 impl Replica {
@@ -88,13 +90,15 @@ impl Replica {
         }
     }
 
-    /// All keys of a database were deleted, or those of all.
-    pub(super) fn track_flush(&mut self, database: Option<Database>) {
+    /// All keys of a database were deleted, or those of all. Returns whether that invalidates.
+    pub(super) fn track_flush(&mut self, database: Option<Database>) -> bool {
+        let invalidates = !std::mem::take(&mut self.hints.is_flush_repeated);
         let (scope, number) = database.map_or((Scope::All, 0), |one| (Scope::Database, one.0));
         Range::all().for_each(|range| {
             self.replication
-                .track(range, KeyChange::new(scope, number, &[]), true);
+                .track(range, KeyChange::new(scope, number, &[]), invalidates);
         });
+        invalidates
     }
 }
 
@@ -105,6 +109,13 @@ impl Shard {
         self.replica
             .iter_mut()
             .for_each(|replica| replica.hints.is_next_building = true);
+    }
+
+    /// If the next flush is discarded, it must not drop what other nodes have stored since they did the same flush.
+    pub(crate) fn expect_repeated_flush(&mut self) {
+        self.replica
+            .iter_mut()
+            .for_each(|replica| replica.hints.is_flush_repeated = true);
     }
 
     /// The next write only sets a deadline. That invalidates if it makes a cached value end sooner.

@@ -415,6 +415,7 @@ impl Source {
     /// Drops a small range at once. A larger one is dropped in steps and then filled again.
     fn flush(&mut self, entry: &Entry<'_>, label: Option<u8>, context: &mut ApplyContext<'_>) {
         context.copies.was_flushed |= label.is_none();
+        context.copies.flushed_at = Some(context.now);
         let range = entry.range;
         if !context
             .copies

@@ -1,0 +1,84 @@
+"""What a client has flushed or failed to replace stays gone, and nothing newer goes with it."""
+
+import itertools
+import os
+import time
+
+from checks import check
+from harness import require, wait_until
+from memcached.wire import ONCE, Link, serve, three_nodes
+from redis_py import equal
+
+
+def store(link, keys):
+    link.expect(b"".join(b"set %s 0 0 1\r\n1\r\n" % key for key in keys), b"STORED\r\n" * len(keys))
+
+
+def count_of(link, keys):
+    return link.text(b"get %s\r\n" % b" ".join(keys)).count(b"VALUE")
+
+
+def keys_of(prefix):
+    return [b"%s%d" % (prefix, number) for number in range(100)]
+
+
+@check(timeout=30, **ONCE)
+def a_delayed_flush_spares_later_writes(context):
+    with serve(context) as server, Link(server.memcached_port) as link:
+        for _ in range(3):
+            store(link, keys_of(b"old"))
+            link.expect(b"flush_all 1\r\n", b"OK\r\n")
+            time.sleep(1)
+            store(link, keys_of(b"new"))
+            time.sleep(0.2)
+            equal([count_of(link, keys_of(age)) for age in (b"old", b"new")], [0, 100], "old and new keys")
+
+
+@check(timeout=90, **ONCE)
+def a_delayed_flush_happens_once_although_its_primary_stalls(context):
+    """Its time comes before the failover. The primary returns after it."""
+    with three_nodes(context, layout="whole") as cluster:
+        primary, replica = cluster.holders()[0]
+        with Link(replica.memcached_port) as link:
+            store(link, keys_of(b"old"))
+            link.expect(b"flush_all 2\r\n", b"OK\r\n")
+            time.sleep(1.4)
+            primary.pause()
+            wait_until(lambda: b"role:master" in replica.call("INFO", "replication"), 10, "the failover")
+            wait_until(lambda: replica.call("DBSIZE") == 0, 10, "the successor flushes")
+            store(link, keys_of(b"new"))
+            time.sleep(1)
+            primary.resume()
+            cluster.wait_ready()
+            time.sleep(1)
+            equal(count_of(link, keys_of(b"new")), 100, "keys from after the flush")
+
+
+@check(timeout=60, **ONCE)
+def a_successor_does_not_repeat_a_delayed_flush(context):
+    with three_nodes(context, layout="whole") as cluster:
+        primary, replica = cluster.holders()[0]
+        with Link(replica.memcached_port) as link:
+            link.expect(b"flush_all 1\r\n", b"OK\r\n")
+            time.sleep(1.5)
+            store(link, keys_of(b"new"))
+            cluster.verify()
+            primary.kill()
+            cluster.wait_ready()
+            equal(count_of(link, keys_of(b"new")), 100, "keys from after the flush")
+
+
+@check(timeout=60, **ONCE)
+def a_set_without_memory_removes_the_old_value_through_any_node(context):
+    with three_nodes(context, layout="whole", max_memory="32MiB", shares="full PREFIX full: MAX 4mb POLICY noeviction") as cluster:
+        primary, = cluster.owners()
+        with primary.connect() as link:
+            for node in cluster.nodes:
+                link.ok("SET", f"full:old{node.index}", "old")
+            next(number for number in itertools.count() if link.call("SET", f"full:{number}", os.urandom(20_000)) != b"OK")
+        cluster.verify()
+        for node in cluster.nodes:
+            with Link(node.memcached_port) as link:
+                key = b"full:old%d" % node.index
+                replies = link.text(b"set %s 0 0 100000\r\n%s\r\nget %s\r\n" % (key, os.urandom(100_000), key))
+                require(replies == b"SERVER_ERROR out of memory storing object\r\nEND\r\n", f"node {node.index}: {replies[:100]}")
