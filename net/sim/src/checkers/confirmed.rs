@@ -62,7 +62,7 @@ impl Confirmed {
     }
 }
 
-/// Whether a command on such keys may fail for lack of replicas. Drains and joins alone are no reason.
+/// Whether a command on such keys may fail for lack of replicas. Drains and joins are no reason while two nodes stay.
 pub(super) fn may_fail(timeline: &Timeline, case: &Case) -> bool {
     timeline.setup.has_confirmed_share
         && case

@@ -159,7 +159,11 @@ fn judge(
                 case,
                 timeline.was_full(case) && (is_at_replica || timeline.has_failed_over(case)),
             )
-            || timeline.excuse(Excuse::Invalidated, case, timeline.was_invalidated(case))
+            || timeline.excuse(
+                Excuse::Invalidated,
+                case,
+                timeline.was_invalidated(case) || is_at_replica && timeline.is_invalidating(case),
+            )
             || timeline.excuse(Excuse::LateCopy, case, timeline.has_lost_copies(case));
         require(holds, || {
             format!("the accounts add up to {sum}; at a replica: {is_at_replica}")

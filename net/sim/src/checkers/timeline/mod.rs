@@ -27,6 +27,8 @@ pub(crate) struct Timeline {
     pub(super) setup: Setup,
     periods: Vec<Period>,
     faults_count: usize,
+    /// The machines whose nodes are leaving, as bits.
+    draining: u16,
     settled_since: Option<u64>,
     /// The newest decided topology that any node has had.
     decided: Option<Arc<Topology>>,
@@ -74,6 +76,7 @@ impl Timeline {
             setup: setup.clone(),
             periods: vec![Period::new(0, false)],
             faults_count: 0,
+            draining: 0,
             settled_since: None,
             decided: None,
             topologies: Vec::new(),
@@ -97,6 +100,9 @@ impl Timeline {
 
     pub(crate) fn note_fault(&mut self, kind: FaultKind, begins: bool, now: u64) {
         self.settled_since = None;
+        if let FaultKind::Drain { node, .. } = kind {
+            self.draining = self.draining & !(1 << node) | u16::from(begins) << node;
+        }
         if !begins {
             self.faults_count -= 1;
             return;

@@ -218,6 +218,13 @@ impl Timeline {
             .any(|key| self.invalidated_at.get(key.as_bytes()) >= Some(&case.span.start))
     }
 
+    /// Whether a merge has begun to drop keys, and may not be over. A follower sweeps a range at once, ahead of its primary.
+    pub(crate) fn is_invalidating(&self, case: &Case) -> bool {
+        let last = self.invalidated_at.values().max();
+        self.periods_in(&(case.span.end..case.span.end))
+            .any(|period| last >= Some(&period.span.start))
+    }
+
     /// Whether a node that was the primary of its keys then has ended since.
     pub(crate) fn has_primary_died(&self, case: &Case) -> bool {
         any_since(&self.stopped_at, self.holders(case, false), case.span.start)
@@ -239,15 +246,16 @@ impl Timeline {
             })
     }
 
-    /// Whether at some time only one member could hold keys.
+    /// Whether at some time only one member could hold keys, or all others are leaving now.
     pub(crate) fn had_one_holder(&self, case: &Case) -> bool {
-        self.topologies_in(&case.span).any(|one| {
-            one.members()
-                .iter()
-                .filter(|member| !member.is_vote_only())
-                .count()
-                < 2
-        })
+        let has_one = |topology: &Topology, leaving: u16| {
+            let holders = topology.members().iter().filter(|member| {
+                !member.is_vote_only() && self.machine_of(member.id) & leaving == 0
+            });
+            holders.count() < 2
+        };
+        self.topologies_in(&case.span).any(|one| has_one(one, 0))
+            || (self.decided.as_ref()).is_some_and(|one| has_one(one, self.draining))
     }
 
     /// Whether its keys may come from an older copy, since the newer ones have died or are still cut off.
