@@ -11,6 +11,7 @@ from checks import check
 from cluster import Cluster, slot_of
 from cluster_data import is_error, pipeline
 from harness import require, wait_until
+from keeping.data import all_keys
 from resp import Connection, encode
 
 COMMANDS = """
@@ -133,18 +134,10 @@ def a_transaction_keeps_its_keys(context):
         require(link.ok("EXISTS", "n", "z") == 0, "they have not expired afterwards")
 
 
-def scanned(link):
-    cursor, keys = 0, set()
-    while cursor != b"0":
-        cursor, page = link.ok("SCAN", cursor, "COUNT", 10_000)
-        keys.update(page)
-    return keys
-
-
 def require_exact_lists(writer, reader, more_counts):
     fill(writer, 20_000, "{t}")
     writer.ok("SET", "{t}a", 1)
-    counts = {"DBSIZE": lambda: reader.ok("DBSIZE"), "KEYS": lambda: len(reader.ok("KEYS", "*")), "SCAN": lambda: len(scanned(reader))}
+    counts = {"DBSIZE": lambda: reader.ok("DBSIZE"), "KEYS": lambda: len(reader.ok("KEYS", "*")), "SCAN": lambda: len(all_keys(reader))}
     for name, count in (counts | more_counts).items():
         pipeline(writer, [("MULTI",), ("DEL", "{t}a"), *[("ZINTERCARD", 2, "{t}z", "{t}s")] * 5, ("SET", "{t}a", 1)])
         writer.send(encode("EXEC"))
