@@ -4,6 +4,7 @@ use fulmar_engine::ItemValue;
 use fulmar_protocol::CommandError;
 
 use super::Entry;
+use crate::replica::UNLOGGED;
 
 /// A key's hash chooses its place among so many.
 const PLACES_COUNT: usize = 1_024;
@@ -36,8 +37,10 @@ impl Entry<'_, '_> {
         );
         let item = self.shard.cache.peek(&self.key, self.now.time);
         let Some(item) = item.filter(|item| {
+            // All writes of a long command give the same stamp.
             item.string()
                 .is_some_and(|value| value.len() >= REMEMBERED_BYTES_MIN)
+                && item.stamp() != UNLOGGED.to_bits()
         }) else {
             return self.read_string(count)?.transpose();
         };
