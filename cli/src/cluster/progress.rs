@@ -42,6 +42,11 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
         .iter()
         .filter(|member| member.node != own && member.heard);
     let others: Vec<String> = others.map(status::Member::address).collect();
+    let lost_before = if waits {
+        lost_ranges(&node, &others)
+    } else {
+        0
+    };
     node.ask::<()>(&["DRAIN"])?;
     if !waits {
         return Ok(Ending::Well);
@@ -66,9 +71,7 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
                 status.primaries(&own),
                 seen.moves.estimate()
             )),
-            None => line.show(
-                "all ranges are handed over; the node is answering its last clients".to_owned(),
-            ),
+            None => line.show("the node has left the cluster; waiting until it stops".to_owned()),
         }
         if is_gone {
             line.end();
@@ -77,6 +80,14 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
             if left > 0 && status.members.len() > 1 {
                 outln!(
                     "{} has stopped without handing over {left} ranges; its log says what was lost",
+                    node.address()
+                );
+                return Ok(Ending::Unwell);
+            }
+            // A node that was declared dead has no ranges either.
+            if let lost @ 1.. = lost_ranges(&node, &others).saturating_sub(lost_before) {
+                outln!(
+                    "{} has stopped, but a failover has lost {lost} ranges during the drain",
                     node.address()
                 );
                 return Ok(Ending::Unwell);
@@ -93,11 +104,20 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
     Ok(Ending::Unwell)
 }
 
-/// The status of the first node that answers.
-fn look(node: &Node, addresses: &[String]) -> Option<Status> {
+/// The statuses of the nodes that answer.
+fn statuses(node: &Node, addresses: &[String]) -> impl Iterator<Item = Status> {
     addresses
         .iter()
-        .find_map(|address| node.another(address).ok()?.status().ok())
+        .filter_map(|address| node.another(address).ok()?.status().ok())
+}
+
+fn look(node: &Node, addresses: &[String]) -> Option<Status> {
+    statuses(node, addresses).next()
+}
+
+/// Each loss is counted by the node that has proposed its failover.
+fn lost_ranges(node: &Node, addresses: &[String]) -> u64 {
+    statuses(node, addresses).map(|one| one.lost_ranges).sum()
 }
 
 /// Sends CLUSTER FAILOVER to the node's replica port.

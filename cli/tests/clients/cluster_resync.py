@@ -7,6 +7,7 @@ earlier value, and a cluster client sees no errors except redirections.
 
 import os
 import random
+import subprocess
 import sys
 import threading
 import time
@@ -172,6 +173,22 @@ def joins_and_leaves(context):
         balanced(cluster)
         require_all(cluster, keys, 200, what="after it has left")
         cluster.verify()
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_drain_that_ends_in_a_failover_says_so(context):
+    with Cluster(context, 3, replicas=0) as cluster:
+        first, _, last = cluster.nodes
+        keys = range(1_000)
+        first.call("MSET", *(word for key in keys for word in (key, 1)))
+        command = [cluster.binary, "cluster", "drain", "--node", f"{last.host}:{last.port}"]
+        with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL) as drain:
+            wait_until(lambda: last.status()["draining"], 10, "the drain begins", 0.001)
+            last.pause()
+            cluster.wait_ready(owners=2)
+            last.kill()
+            code, count = drain.wait(30), first.call("EXISTS", *keys)
+        require(code == int(count < len(keys)), f"exit code {code} with {count} keys left")
 
 
 def wait_for_moves(cluster):
