@@ -58,8 +58,9 @@ pub(crate) struct KeyEvents {
     classes: AtomicU16,
     /// The classes that any listening node has selected.
     listened: AtomicU16,
-    /// The classes that a plain client has last selected for the whole cluster, as far as this node knows.
-    pub(crate) of_cluster: Mutex<Option<KeyEventClasses>>,
+    /// The classes that a plain client has last selected for the whole cluster, as far as this node knows, and when.
+    /// That Unix time in milliseconds is 0 if it is unknown.
+    pub(crate) of_cluster: Mutex<Option<(KeyEventClasses, u64)>>,
     remote: Mutex<Remote>,
     pubsub: Arc<PubSub>,
     pushes: Arc<Pushes>,

@@ -47,6 +47,8 @@ const LIBRARIES_WANTED: &[u8] = b"libraries-wanted";
 const EVENTS: &[u8] = b"events";
 /// The same for a member that has joined or restarted since. It keeps a setting of its own.
 const EVENTS_OFFERED: &[u8] = b"events-offered";
+/// Follows either with the time of the change, for a member that has missed it while it was running.
+const EVENTS_DATED: &[u8] = b"events-dated";
 /// The sender has plain subscribers to keyspace events of these classes.
 const LISTENING: &[u8] = b"listening";
 /// The last `flush_all`, for members that have missed it.
@@ -94,14 +96,24 @@ pub(crate) fn news_of(
         ConnectionCommand::Script(ScriptCommand::Load { text }) => add(SCRIPT, text),
         ConnectionCommand::Script(ScriptCommand::Flush) => add(NO_SCRIPTS, b""),
         ConnectionCommand::ConfigSet { pairs } if sets_key_events(pairs) => {
-            *lock(&process.key_events.of_cluster) = Some(process.key_events.classes());
+            let mut known = lock(&process.key_events.of_cluster);
+            // Later than the setting that it replaces, even if the clocks disagree.
+            let earliest = known.map_or(0, |(_, ms)| ms.saturating_add(1));
+            let unix_ms = earliest.max(dispatcher.now().unix_ms.max(0).cast_unsigned());
+            let setting = *known.insert((process.key_events.classes(), unix_ms));
+            drop(known);
             add(EVENTS, &classes());
+            add(EVENTS_DATED, &dated(setting));
             if process.key_events.has_plain_subscribers() {
                 add(LISTENING, &classes());
             }
         }
         _ => {}
     }
+}
+
+fn dated((classes, unix_ms): (KeyEventClasses, u64)) -> Vec<u8> {
+    [&classes.to_bits().to_le_bytes()[..], &unix_ms.to_le_bytes()].concat()
 }
 
 /// Whether these arguments of CONFIG SET select keyspace events.
@@ -169,7 +181,18 @@ pub(crate) fn apply(kind: &[u8], text: &[u8], from: NodeId, context: &mut Contex
             if kind == EVENTS_OFFERED && (known.is_some() || own.classes().are_enabled()) {
                 return;
             }
-            *known = Some(new);
+            *known = Some((new, 0));
+            own.set_classes(new);
+        }
+        [EVENTS_DATED, &[low, high, ref time @ ..]] => {
+            let (own, new) = (&process.key_events, classes(low, high));
+            let mut known = lock(&own.of_cluster);
+            let since_ms = known.map_or(process.started.unix_ms.cast_unsigned(), |(_, ms)| ms);
+            let unix_ms = time.try_into().map_or(0, u64::from_le_bytes);
+            if unix_ms <= since_ms {
+                return;
+            }
+            *known = Some((new, unix_ms));
             own.set_classes(new);
         }
         [LISTENING, &[low, high]] => process
@@ -209,13 +232,14 @@ pub(crate) fn offer_news(to: &[NodeId], dispatcher: &mut Dispatcher<'_>) {
         tell(to, LIBRARIES_OFFERED, summary.as_bytes(), dispatcher);
     }
     let events = *lock(&dispatcher.process().key_events.of_cluster);
-    if let Some(classes) = events {
+    if let Some(setting @ (classes, _)) = events {
         tell(
             to,
             EVENTS_OFFERED,
             &classes.to_bits().to_le_bytes(),
             dispatcher,
         );
+        tell(to, EVENTS_DATED, &dated(setting), dispatcher);
     }
     let (own, mut tokens) = (
         dispatcher.own_shard(),
