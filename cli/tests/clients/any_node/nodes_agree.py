@@ -167,3 +167,45 @@ def a_restarted_node_gets_the_keyspace_events_of_the_others(context):
         last.kill()
         last.start()
         wait_until(lambda: last.call("CONFIG", "GET", "notify-keyspace-events")[1] == b"xE", 30, "it has the setting", 0.2)
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_stalled_node_gets_the_keyspace_events_of_the_others(context):
+    with Cluster(context, 3) as cluster:
+        first, _, last = cluster.nodes
+        first.call("CONFIG", "SET", "notify-keyspace-events", "Ex")
+        last.pause()
+        cluster.wait_ready(owners=2)
+        first.call("CONFIG", "SET", "notify-keyspace-events", "E$")
+        last.resume()
+        wait_until(lambda: last.call("CONFIG", "GET", "notify-keyspace-events")[1] == b"$E", 15, "it has the setting", 0.2)
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def an_edited_file_gives_way_to_later_commands(context):
+    """One node reads the edits only at its restart. It has got the later user, but was away for the later share."""
+    with Cluster(context, 3, start=False) as cluster:
+        first, _, last = cluster.nodes
+
+        def edit(word, mib):
+            return {"aclfile": cluster.file("users.acl", f"user app on >{word} ~* +@all\n"),
+                    "config": cluster.file("fulmar.toml", f"shares = ['pages PREFIX page: MAX {mib}mb']")}
+
+        def state(node):
+            return node.call("AUTH", "app", "third"), b"pages PREFIX page: MAX 4mb" in node.call("SHARE", "LIST")[1]
+
+        flags = edit("first", 1)
+        for node in cluster.nodes:
+            node.flags.update(flags)
+        cluster.start()
+        first.call("SHARE", "SET", "pages", "PREFIX", "page:", "MAX", "2mb")
+        time.sleep(0.5)
+        edit("second", 3)
+        first.call("ACL", "LOAD")
+        first.call("ACL", "SETUSER", "app", "resetpass", ">third")
+        last.terminate()
+        first.call("SHARE", "SET", "pages", "PREFIX", "page:", "MAX", "4mb")
+        last.start()
+        cluster.wait_ready()
+        time.sleep(1)
+        equal([state(node) for node in cluster.nodes], [(b"OK", True)] * 3, "the last password and the last rule")

@@ -68,7 +68,10 @@ impl Control<'_> {
                 "a failover has promoted this node, although it lacks at least {writes_behind} writes"
             );
         } else if ranges > 0 {
-            tracing::info!(ranges, "this node was promoted in place of one that has failed or left");
+            tracing::info!(
+                ranges,
+                "this node was promoted in place of one that has failed or left"
+            );
         }
     }
 

@@ -100,6 +100,14 @@ pub trait Files {
     /// When a file was last changed, as the time since 1970.
     fn modified(&self, path: &Path) -> Option<Duration>;
 
+    /// When `path` was edited, in Unix milliseconds. `None` unless that was after this node wrote `own`: some tools keep old times.
+    fn edited_since(&self, path: &Path, own: &Path) -> Option<u64> {
+        let edited = self.modified(path)?;
+        u64::try_from(edited.as_millis())
+            .ok()
+            .filter(|_| self.modified(own).is_some_and(|written| written < edited))
+    }
+
     /// How an operator lets this process use `path`, to be appended to the text of `error`. Empty if permissions are
     /// not the cause.
     fn access_advice(&self, path: &Path, error: &io::Error) -> String;

@@ -37,6 +37,11 @@ impl RecordsFile {
         }))
     }
 
+    /// When the configuration file was edited, if that was after the last save.
+    pub(super) fn edited_unix_ms(&self, config: &Config, host: &dyn Host) -> Option<u64> {
+        host.edited_since(config.file.as_ref()?, &self.path)
+    }
+
     pub(super) fn read(&self, host: &dyn Host) -> Result<Records, String> {
         let (mut records, path) = (Records::default(), self.path.display());
         match host.read(&self.path) {

@@ -50,6 +50,10 @@ impl ShareRules {
             .map(|file| file.read(&**host))
             .transpose()?
             .unwrap_or_default();
+        // Other nodes may have changed a share since that edit.
+        let edited_ms = file
+            .as_ref()
+            .and_then(|file| file.edited_unix_ms(config, &**host));
         let rules = Self {
             records: Mutex::new(records),
             file,
@@ -57,8 +61,8 @@ impl ShareRules {
             common_bytes: AtomicUsize::new(0),
             version: AtomicU64::new(0),
         };
-        rules.update(host, |records, stamp| {
-            match records.configure(&config.shares, stamp) {
+        rules.update(host, |records, (unix_ms, node)| {
+            match records.configure(&config.shares, (edited_ms.unwrap_or(unix_ms), node)) {
                 true => Limits::of(records.rules(), config.conditions())
                     .check()
                     .map_err(|reason| {

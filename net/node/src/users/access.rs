@@ -129,7 +129,7 @@ impl Access {
     ) -> Result<(), E> {
         self.update(|before, users| {
             change(users)?;
-            self.record_changes(before, users);
+            self.record_changes(before, users, self.unix_ms());
             Ok(())
         })
     }
@@ -204,24 +204,32 @@ impl Access {
         Ok(())
     }
 
-    /// Users that were edited in the file since it was last read override the cluster's changes.
+    /// Users that were edited in the file since it was last read override the cluster's changes from before that edit.
     fn prefer_file(&self, of_file: &Users) {
-        let Some(text) = self.seen_path().and_then(|path| self.host.read(&path).ok()) else {
+        let (Some(cluster), Some(file), Some(seen_path)) =
+            (&self.cluster, &self.file, self.seen_path())
+        else {
             return;
         };
         let mut seen = Users::default();
-        if seen.load(&text).is_err() {
+        if !(self.host.read(&seen_path)).is_ok_and(|text| seen.load(&text).is_ok()) {
             return;
         }
         demand(*lock(&self.password), &mut seen);
+        let edited_ms = self.host.edited_since(file, &seen_path);
         let line = |users: &Users, name: &[u8]| users.get(name).map(|user| user.line());
+        let is_superseded = |name: &[u8]| {
+            let stamp = lock(&cluster.records).stamp(name);
+            stamp
+                .zip(edited_ms)
+                .is_some_and(|((changed_ms, _), ms)| changed_ms > ms)
+        };
         let names = seen.iter().chain(of_file.iter()).map(|user| user.name());
-        let is_changed = |name: &&[u8]| line(&seen, name) != line(of_file, name);
-        let changed: Vec<&[u8]> = names.filter(is_changed).collect();
-        let Ok(()) = self.change::<Infallible>(|users| {
-            for name in changed {
-                users.take_from(of_file, name);
-            }
+        let Ok(()) = self.update::<Infallible>(|before, users| {
+            names
+                .filter(|name| line(&seen, name) != line(of_file, name) && !is_superseded(name))
+                .for_each(|name| users.take_from(of_file, name));
+            self.record_changes(before, users, edited_ms.unwrap_or_else(|| self.unix_ms()));
             Ok(())
         });
     }
@@ -328,10 +336,12 @@ impl Access {
         }
     }
 
-    fn record_changes(&self, before: &Users, after: &Users) {
+    fn unix_ms(&self) -> u64 {
+        u64::try_from(self.host.unix_time().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn record_changes(&self, before: &Users, after: &Users, unix_ms: u64) {
         if let Some(cluster) = &self.cluster {
-            let unix = self.host.unix_time();
-            let unix_ms = u64::try_from(unix.as_millis()).unwrap_or(u64::MAX);
             let mut records = lock(&cluster.records);
             let is_changed = records.note(before, after, cluster.own, self.configured, unix_ms);
             drop(records);
