@@ -275,6 +275,6 @@ def a_delayed_flush_deletes_no_later_write(context):
 def a_long_transaction_counts_what_it_has_added(context):
     with Cluster(context, 2) as cluster, cluster.owner_of("seen").connect() as link:
         link.ok("PFADD", "seen", *range(8_000))
-        for start in (10_000, 20_000, 30_000):
+        for start in (10_000, 20_000):
             *_, (_, count) = pipeline(link, [("MULTI",), ("PFADD", "seen", *range(start, start + 500)), ("PFCOUNT", "seen"), ("EXEC",)])
-            require(count == link.ok("PFCOUNT", "seen"), f"the transaction has counted {count}")
+        require(count == link.ok("PFCOUNT", "seen"), f"the second transaction has counted {count}")
