@@ -1,7 +1,7 @@
 //! memcached's `flush_all` with a delay. Each `flush_all` replaces the one before, also on a node that was away.
 
-use fulmar_cluster::Range;
 use fulmar_cluster::replication::{Replication, Role};
+use fulmar_cluster::{FormatLevel, Range};
 use fulmar_engine::{Database, Time};
 
 use crate::hot_keys::Written;
@@ -51,6 +51,13 @@ impl DelayedFlush {
         };
     }
 
+    /// Like [`merge`](Self::merge), for a follower that hears from its sole primary.
+    pub fn follow(&mut self, primary: Self) {
+        if (primary.asked_unix_ms, primary.at.is_none()) > (self.asked_unix_ms, self.at.is_none()) {
+            *self = primary;
+        }
+    }
+
     pub(crate) fn is_due(self, now: Time) -> bool {
         self.at.is_some_and(|at| at <= now)
     }
@@ -87,12 +94,15 @@ impl Shard {
             now.time.0 - at.0,
             self.replication().filter(|one| one.is_whole()),
         );
+        // The primary's flush can arrive before its news.
         let is_done = (whole.and_then(Replication::followed_flush_at))
             .is_some_and(|done| done.0 + SPREAD_MS >= at.0);
         if is_done || self.has_other_primary() {
-            let is_replica =
-                |one: &Replication| Range::all().any(|range| one.role(range) == Role::Replica);
-            if is_done || late_ms > AWAITED_MS || !whole.is_some_and(is_replica) {
+            let may_succeed = |one: &Replication| {
+                one.format_level() >= FormatLevel::DATED_NEWS
+                    && Range::all().any(|range| one.role(range) == Role::Replica)
+            };
+            if is_done || late_ms > AWAITED_MS || !whole.is_some_and(may_succeed) {
                 self.delayed_flush.at = None;
             }
             return;

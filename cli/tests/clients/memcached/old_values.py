@@ -5,6 +5,7 @@ import os
 import time
 
 from checks import check
+from cluster import Cluster
 from harness import require, wait_until
 from memcached.wire import ONCE, Link, serve, three_nodes
 from redis_py import equal
@@ -56,16 +57,34 @@ def a_delayed_flush_happens_once_although_its_primary_stalls(context):
 
 @check(timeout=60, **ONCE)
 def a_successor_does_not_repeat_a_delayed_flush(context):
-    with three_nodes(context, layout="whole") as cluster:
+    """It stalls, and so takes the flush to be due much later than it is."""
+    with Cluster(context, 2, layout="whole") as cluster:
         primary, replica = cluster.holders()[0]
-        with Link(replica.memcached_port) as link:
-            link.expect(b"flush_all 1\r\n", b"OK\r\n")
-            time.sleep(1.5)
-            store(link, keys_of(b"new"))
-            cluster.verify()
-            primary.kill()
-            cluster.wait_ready()
-            equal(count_of(link, keys_of(b"new")), 100, "keys from after the flush")
+        replica.pause()
+        primary.call("MCFLUSH", 3)
+        time.sleep(1.5)
+        replica.resume()
+        time.sleep(1.5)
+        primary.call("SET", "new", 1)
+        time.sleep(2)
+        cluster.wait_ready()
+        cluster.operator("failover", node=replica)
+        time.sleep(0.3)
+        equal(replica.call("GET", "new"), b"1", "a key from after the flush")
+
+
+@check(timeout=60, **ONCE)
+def a_flush_of_another_database_does_not_pass_for_the_delayed_one(context):
+    with Cluster(context, 3, layout="whole") as cluster:
+        primary, replica = cluster.holders()[0]
+        with primary.connect() as link:
+            for command in ("SET", "old", 1), ("MCFLUSH", 2), ("SELECT", 1):
+                link.ok(*command)
+            time.sleep(0.8)
+            link.ok("FLUSHDB")
+            link.ok("WAIT", 1, 5_000)
+        primary.kill()
+        wait_until(lambda: replica.call("EXISTS", "old") == 0, 10, "the successor flushes")
 
 
 @check(timeout=60, **ONCE)

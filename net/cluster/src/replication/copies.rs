@@ -19,7 +19,7 @@ pub(super) struct Copies {
     pub(super) filled_at: Option<Time>,
     /// A primary has flushed all databases of one of them.
     pub(super) was_flushed: bool,
-    /// When a primary last flushed any database of one of them.
+    /// When a primary last flushed database 0 of one of them.
     pub(super) flushed_at: Option<Time>,
     /// Those that may have parts of transactions.
     torn: RangeSet,

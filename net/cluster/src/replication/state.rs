@@ -470,7 +470,7 @@ impl Replication {
         std::mem::take(&mut self.copies.was_flushed)
     }
 
-    /// When a primary's flush of any database last arrived here.
+    /// When a primary's flush of database 0 last arrived here.
     pub fn followed_flush_at(&self) -> Option<Time> {
         self.copies.flushed_at
     }

@@ -42,6 +42,8 @@ impl FormatLevel {
     pub const REPLY_OFFERS: Self = Self::MERGES;
     /// Heartbeats vouch for members in a small cluster. Earlier releases would take that for hearing them.
     pub const VOUCHING: Self = Self::MERGES;
+    /// The setting of keyspace events comes with its time, and a sole primary says when it has done a delayed flush.
+    pub const DATED_NEWS: Self = Self::MERGES;
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::MERGES;
 

@@ -59,7 +59,7 @@ pub(crate) struct Shared {
     pub(crate) partial_shards_count: AtomicI32,
     /// The members that the first core has to tell what they may have missed.
     pub(crate) news_due: Mutex<BTreeSet<NodeId>>,
-    /// When the last `flush_all` that this node has announced was asked for.
+    /// When the last `flush_all` that this node has announced was asked for, and in the lowest bit whether it was pending.
     pub(crate) announced_flush: AtomicU64,
     /// This node as clients see it.
     pub(crate) member_view: MemberView,

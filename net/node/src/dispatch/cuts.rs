@@ -1,7 +1,7 @@
 //! A core's part in [cuts](crate::cuts).
 
 use fulmar_cluster::ShardIndex;
-use fulmar_shard::{Access, Bug, Shard, ShardMask};
+use fulmar_shard::{Access, Bug, DelayedFlush, Shard, ShardMask};
 use std::sync::atomic::Ordering;
 
 use super::Dispatcher;
@@ -48,7 +48,7 @@ impl Dispatcher<'_> {
         let cuts = &self.process.outgoing_cuts;
         let mut pressure = cuts.report(own.shard(self.own), self.now());
         if self.own == LEADER {
-            self.announce_flush(own.shard(LEADER).delayed_flush.asked_unix_ms);
+            self.announce_flush(own.shard(LEADER).delayed_flush);
         }
         let has_borrowed = self.own == LEADER && !self.wakeups.written.is_empty();
         if (pressure.wants_cut || has_borrowed) && cuts.want() {
@@ -61,14 +61,14 @@ impl Dispatcher<'_> {
         pressure
     }
 
-    /// Only the sole primary executes a `flush_all`, but its successor may be the one to carry it out.
-    fn announce_flush(&self, asked_unix_ms: u64) {
+    /// Only the sole primary executes a `flush_all`, but its successor may be the one to carry it out. So the others
+    /// are told when one is asked for, and when it is done.
+    fn announce_flush(&self, flush: DelayedFlush) {
+        let state = flush.asked_unix_ms << 1 | u64::from(flush.at.is_some());
         if let (Some(shared), Some(view)) = (&self.process.cluster, self.view())
-            && shared.announced_flush.load(Ordering::Relaxed) != asked_unix_ms
+            && shared.announced_flush.load(Ordering::Relaxed) != state
         {
-            shared
-                .announced_flush
-                .store(asked_unix_ms, Ordering::Relaxed);
+            shared.announced_flush.store(state, Ordering::Relaxed);
             let members = view.topology().members().iter().map(|member| member.id);
             lock(&shared.news_due).extend(members.filter(|&node| node != view.own()));
         }

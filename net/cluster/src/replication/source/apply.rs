@@ -415,7 +415,10 @@ impl Source {
     /// Drops a small range at once. A larger one is dropped in steps and then filled again.
     fn flush(&mut self, entry: &Entry<'_>, label: Option<u8>, context: &mut ApplyContext<'_>) {
         context.copies.was_flushed |= label.is_none();
-        context.copies.flushed_at = Some(context.now);
+        let labelled = label.zip(context.store.for_merges());
+        if labelled.is_none_or(|(label, store)| store.database_of(label) == 0) {
+            context.copies.flushed_at = Some(context.now);
+        }
         let range = entry.range;
         if !context
             .copies

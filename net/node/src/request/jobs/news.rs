@@ -5,7 +5,7 @@
 //! misses it gets the users, the shares, the libraries, the events and the subscriptions later, and a script with the command that needs it. Nodes of earlier
 //! releases answer with an error.
 
-use fulmar_cluster::NodeId;
+use fulmar_cluster::{FormatLevel, NodeId};
 use fulmar_commands::server::{
     ChannelKind, ConnectionCommand, FunctionCommand, PubSubCommand, ScriptCommand,
 };
@@ -47,7 +47,7 @@ const LIBRARIES_WANTED: &[u8] = b"libraries-wanted";
 const EVENTS: &[u8] = b"events";
 /// The same for a member that has joined or restarted since. It keeps a setting of its own.
 const EVENTS_OFFERED: &[u8] = b"events-offered";
-/// Follows either with the time of the change, for a member that has missed it while it was running.
+/// Replaces both from format level 4 on. It has the time of the change, so that the latest wins at all members.
 const EVENTS_DATED: &[u8] = b"events-dated";
 /// The sender has plain subscribers to keyspace events of these classes.
 const LISTENING: &[u8] = b"listening";
@@ -102,8 +102,8 @@ pub(crate) fn news_of(
             let unix_ms = earliest.max(dispatcher.now().unix_ms.max(0).cast_unsigned());
             let setting = *known.insert((process.key_events.classes(), unix_ms));
             drop(known);
-            add(EVENTS, &classes());
-            add(EVENTS_DATED, &dated(setting));
+            let (kind, text) = events_news(EVENTS, setting, dispatcher);
+            add(kind, &text);
             if process.key_events.has_plain_subscribers() {
                 add(LISTENING, &classes());
             }
@@ -112,8 +112,17 @@ pub(crate) fn news_of(
     }
 }
 
-fn dated((classes, unix_ms): (KeyEventClasses, u64)) -> Vec<u8> {
-    [&classes.to_bits().to_le_bytes()[..], &unix_ms.to_le_bytes()].concat()
+/// The news of a setting: dated if all members understand that, and otherwise of the kind `undated`.
+fn events_news(
+    undated: &'static [u8],
+    (classes, unix_ms): (KeyEventClasses, u64),
+    dispatcher: &Dispatcher<'_>,
+) -> News {
+    let (bits, view) = (classes.to_bits().to_le_bytes(), dispatcher.view());
+    match view.is_some_and(|view| view.topology().format_level() >= FormatLevel::DATED_NEWS) {
+        true => (EVENTS_DATED, [&bits[..], &unix_ms.to_le_bytes()].concat()),
+        false => (undated, bits.to_vec()),
+    }
 }
 
 /// Whether these arguments of CONFIG SET select keyspace events.
@@ -170,8 +179,14 @@ pub(crate) fn apply(kind: &[u8], text: &[u8], from: NodeId, context: &mut Contex
         [FLUSH, text] => {
             let now = context.dispatcher.now();
             if let Some(flush) = DelayedFlush::decode(text, now) {
-                NodeHandle::new(context.dispatcher, Some(context.tokens))
-                    .change_shards(|shard| shard.delayed_flush.merge(flush, now));
+                let is_of_primary = (context.dispatcher.view())
+                    .is_some_and(|view| view.topology().sole_primary() == Some(from));
+                NodeHandle::new(context.dispatcher, Some(context.tokens)).change_shards(|shard| {
+                    match is_of_primary {
+                        true => shard.delayed_flush.follow(flush),
+                        false => shard.delayed_flush.merge(flush, now),
+                    }
+                });
             }
             return;
         }
@@ -187,9 +202,14 @@ pub(crate) fn apply(kind: &[u8], text: &[u8], from: NodeId, context: &mut Contex
         [EVENTS_DATED, &[low, high, ref time @ ..]] => {
             let (own, new) = (&process.key_events, classes(low, high));
             let mut known = lock(&own.of_cluster);
-            let since_ms = known.map_or(process.started.unix_ms.cast_unsigned(), |(_, ms)| ms);
             let unix_ms = time.try_into().map_or(0, u64::from_le_bytes);
-            if unix_ms <= since_ms {
+            let is_newer = match *known {
+                Some((old, old_ms)) => (unix_ms, new.to_bits()) > (old_ms, old.to_bits()),
+                None => {
+                    !own.classes().are_enabled() || unix_ms.cast_signed() > process.started.unix_ms
+                }
+            };
+            if !is_newer {
                 return;
             }
             *known = Some((new, unix_ms));
@@ -232,14 +252,9 @@ pub(crate) fn offer_news(to: &[NodeId], dispatcher: &mut Dispatcher<'_>) {
         tell(to, LIBRARIES_OFFERED, summary.as_bytes(), dispatcher);
     }
     let events = *lock(&dispatcher.process().key_events.of_cluster);
-    if let Some(setting @ (classes, _)) = events {
-        tell(
-            to,
-            EVENTS_OFFERED,
-            &classes.to_bits().to_le_bytes(),
-            dispatcher,
-        );
-        tell(to, EVENTS_DATED, &dated(setting), dispatcher);
+    if let Some(setting) = events {
+        let (kind, text) = events_news(EVENTS_OFFERED, setting, dispatcher);
+        tell(to, kind, &text, dispatcher);
     }
     let (own, mut tokens) = (
         dispatcher.own_shard(),
