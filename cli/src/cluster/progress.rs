@@ -1,5 +1,6 @@
 //! Commands that start an operation and show its progress until it is done.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use fulmar_cluster::coordinator::timing::{EXTRA_TIMEOUT_MS_MAX, OPERATOR_REQUEST_MS, SILENT_MS};
@@ -42,11 +43,7 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
         .iter()
         .filter(|member| member.node != own && member.heard);
     let others: Vec<String> = others.map(status::Member::address).collect();
-    let lost_before = if waits {
-        lost_ranges(&node, &others)
-    } else {
-        0
-    };
+    let lost_before = lost_ranges(&node, if waits { &others } else { &[] });
     node.ask::<()>(&["DRAIN"])?;
     if !waits {
         return Ok(Ending::Well);
@@ -85,7 +82,9 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
                 return Ok(Ending::Unwell);
             }
             // A node that was declared dead has no ranges either.
-            if let lost @ 1.. = lost_ranges(&node, &others).saturating_sub(lost_before) {
+            let rises = (lost_ranges(&node, &others).into_iter())
+                .filter_map(|(member, count)| count.checked_sub(*lost_before.get(&member)?));
+            if let lost @ 1.. = rises.sum::<u64>() {
                 outln!(
                     "{} has stopped, but a failover has lost {lost} ranges during the drain",
                     node.address()
@@ -106,18 +105,22 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
 
 /// The statuses of the nodes that answer.
 fn statuses(node: &Node, addresses: &[String]) -> impl Iterator<Item = Status> {
-    addresses
-        .iter()
-        .filter_map(|address| node.another(address).ok()?.status().ok())
+    addresses.iter().filter_map(|address| {
+        let mut other = node.another(address).ok()?;
+        // A ping gives up on a stalled node much sooner.
+        other.ping().and_then(|()| other.status()).ok()
+    })
 }
 
 fn look(node: &Node, addresses: &[String]) -> Option<Status> {
     statuses(node, addresses).next()
 }
 
-/// Each loss is counted by the node that has proposed its failover.
-fn lost_ranges(node: &Node, addresses: &[String]) -> u64 {
-    statuses(node, addresses).map(|one| one.lost_ranges).sum()
+/// By member. Each loss is counted by the one that has proposed its failover.
+fn lost_ranges(node: &Node, addresses: &[String]) -> BTreeMap<String, u64> {
+    statuses(node, addresses)
+        .map(|one| (one.node, one.lost_ranges))
+        .collect()
 }
 
 /// Sends CLUSTER FAILOVER to the node's replica port.
