@@ -97,10 +97,10 @@ pub trait Files {
     /// It can't be written. The old content stays.
     fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()>;
 
-    /// When a file was last changed, as the time since 1970.
+    /// When a file was last changed or put in place, as the time since 1970.
     fn modified(&self, path: &Path) -> Option<Duration>;
 
-    /// When `path` was edited, in Unix milliseconds. `None` unless that was after this node wrote `own`: some tools keep old times.
+    /// When `path` was edited, in Unix milliseconds. `None` unless that was after this node wrote `own`: a link may lead to an older file now.
     fn edited_since(&self, path: &Path, own: &Path) -> Option<u64> {
         let edited = self.modified(path)?;
         u64::try_from(edited.as_millis())

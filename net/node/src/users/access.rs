@@ -4,6 +4,7 @@
 //! served, or at the next tick if it is idle. In a cluster, a change by ACL is saved in the node directory and
 //! sent to all other nodes, and so is CONFIG SET requirepass. The password that a node is started with is its own.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -218,17 +219,19 @@ impl Access {
         demand(*lock(&self.password), &mut seen);
         let edited_ms = self.host.edited_since(file, &seen_path);
         let line = |users: &Users, name: &[u8]| users.get(name).map(|user| user.line());
-        let is_superseded = |name: &[u8]| {
-            let stamp = lock(&cluster.records).stamp(name);
-            stamp
-                .zip(edited_ms)
-                .is_some_and(|((changed_ms, _), ms)| changed_ms > ms)
-        };
-        let names = seen.iter().chain(of_file.iter()).map(|user| user.name());
+        let mut names =
+            BTreeSet::from_iter(seen.iter().chain(of_file.iter()).map(|user| user.name()));
+        names.retain(|name| line(&seen, name) != line(of_file, name));
         let Ok(()) = self.update::<Infallible>(|before, users| {
-            names
-                .filter(|name| line(&seen, name) != line(of_file, name) && !is_superseded(name))
-                .for_each(|name| users.take_from(of_file, name));
+            for name in names {
+                let changed_ms = lock(&cluster.records).stamp(name).map(|(ms, _)| ms);
+                if edited_ms.is_none() || changed_ms <= edited_ms {
+                    users.take_from(of_file, name);
+                } else if line(users, name) != line(of_file, name) {
+                    let name = name.escape_ascii();
+                    tracing::warn!("the ACL file's edit of the user {name} is skipped, since a command has changed that user later; ACL LOAD applies the whole file");
+                }
+            }
             self.record_changes(before, users, edited_ms.unwrap_or_else(|| self.unix_ms()));
             Ok(())
         });

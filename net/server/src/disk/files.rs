@@ -2,9 +2,9 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use fulmar_node::host::Files;
 
@@ -30,8 +30,12 @@ impl Files for System {
     }
 
     fn modified(&self, path: &Path) -> Option<Duration> {
-        let modified = fs::metadata(path).and_then(|known| known.modified());
-        modified.ok()?.duration_since(UNIX_EPOCH).ok()
+        // Unlike the time of modification, `mv` and `rsync -a` can't keep this one.
+        let known = fs::metadata(path).ok()?;
+        Some(Duration::new(
+            known.ctime().try_into().ok()?,
+            known.ctime_nsec().try_into().ok()?,
+        ))
     }
 
     fn access_advice(&self, path: &Path, error: &io::Error) -> String {
