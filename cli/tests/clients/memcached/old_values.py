@@ -9,6 +9,7 @@ from cluster import Cluster
 from harness import require, wait_until
 from memcached.wire import ONCE, Link, serve, three_nodes
 from redis_py import equal
+from resp import Connection
 
 
 def store(link, keys):
@@ -101,3 +102,12 @@ def a_set_without_memory_removes_the_old_value_through_any_node(context):
                 key = b"full:old%d" % node.index
                 replies = link.text(b"set %s 0 0 100000\r\n%s\r\nget %s\r\n" % (key, os.urandom(100_000), key))
                 require(replies == b"SERVER_ERROR out of memory storing object\r\nEND\r\n", f"node {node.index}: {replies[:100]}")
+
+
+@check(timeout=30, **ONCE)
+def a_stale_store_announces_that_the_key_is_gone(context):
+    with serve(context) as server, Link(server.memcached_port) as link, Connection(server.port, 5) as listener:
+        listener.ok("CONFIG", "SET", "notify-keyspace-events", "Eg")
+        listener.ok("SUBSCRIBE", "__keyevent@0__:del")
+        link.expect(b"ms key 3 E5\r\nnew\r\nms key 3 I C4\r\nold\r\n", b"HD\r\nHD\r\n")
+        equal(listener.reply()[-1], b"key", "the key of the event")
