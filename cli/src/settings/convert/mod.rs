@@ -222,6 +222,17 @@ mod tests {
             ),
             ("requirepass 007", "requirepass = \"007\""),
             ("requirepass \"a \\\"#b\"", "requirepass = \"a \\\"#b\""),
+            (
+                "unixsocket r.sock\ndir /data",
+                "unix_socket = \"/data/r.sock\"",
+            ),
+            ("dir /data\naclfile /etc/users", "aclfile = \"/etc/users\""),
+            ("dir ./\naclfile users", "aclfile = \"users\""),
+            ("requirepass a\naclfile users", "with aclfile: CHECK"),
+            (
+                "client-output-buffer-limit normal 0 0 0 pubsub 1mb 0 0",
+                "limit: CHECK",
+            ),
             ("unixsocketperm 770", "unix_socket_perm = \"770\""),
             (
                 "save 60 9\nsave \"\"\nsave 300 10\nsave 900 1",

@@ -1,5 +1,7 @@
 //! Reads a `redis.conf` or a `sentinel.conf`.
 
+use std::path::{Path, PathBuf};
+
 use fulmar_protocol::resp::words;
 
 use super::redis_rules::{DEFAULTS, judge, judge_for_sentinel};
@@ -7,6 +9,15 @@ use super::{Translation, Verdict};
 
 /// The snapshots' period in place of an append-only file.
 const APPEND_ONLY_SECONDS: u32 = 60;
+
+/// Directives whose relative paths Redis looks up in its `dir`.
+const PATHS: [&str; 5] = [
+    "aclfile",
+    "unixsocket",
+    "tls-cert-file",
+    "tls-key-file",
+    "tls-ca-cert-file",
+];
 
 /// Where a directive stands, and its words.
 type Directive = (String, Vec<String>);
@@ -30,7 +41,7 @@ pub(super) fn translate(lines: &[(String, &str)]) -> Option<Translation> {
     let masters = all().filter(|words| words[0] == "sentinel-monitor");
     let masters: Vec<_> = masters.filter_map(|words| words.get(1).cloned()).collect();
     Some(match masters.is_empty() {
-        true => of_server(&with_defaults(&DEFAULTS, directives)),
+        true => of_server(&with_defaults(&DEFAULTS, with_paths_in_dir(directives))),
         false => of_sentinel(
             &with_defaults(&["port 26379", "requirepass ''"], directives),
             &masters,
@@ -47,6 +58,23 @@ fn with_defaults(defaults: &[&str], directives: Vec<Directive>) -> Vec<Directive
         .collect();
     all.extend(directives);
     all
+}
+
+fn with_paths_in_dir(mut directives: Vec<Directive>) -> Vec<Directive> {
+    let last = directives.iter().rfind(|(_, words)| words[0] == "dir");
+    let dir = last.and_then(|(_, words)| words.get(1)).map(PathBuf::from);
+    let Some(dir) = dir.filter(|dir| dir != Path::new(".")) else {
+        return directives;
+    };
+    for (_, words) in &mut directives {
+        if let [name, path] = &mut words[..]
+            && PATHS.contains(&name.as_str())
+            && !path.is_empty()
+        {
+            *path = dir.join(&path).display().to_string();
+        }
+    }
+    directives
 }
 
 fn each_line(
@@ -90,6 +118,14 @@ fn of_server(directives: &[Directive]) -> Translation {
         && matches!(translation.value_of("tls_port"), None | Some("0"))
     {
         translation.push("port 0", Verdict::set("no_tcp", "true"));
+    }
+    if translation
+        .value_of("aclfile")
+        .and(translation.value_of("requirepass"))
+        .is_some()
+    {
+        let advice = "this password works even if the ACL file gives the default user another; remove it if it is outdated";
+        translation.push("requirepass with aclfile", Verdict::Check(advice.into()));
     }
     if translation.value_of("shares").is_some() {
         let advice = "CONFIRM replicas needs a cluster with replicas; a single server refuses it";

@@ -131,6 +131,9 @@ pub(super) fn judge(name: &str, values: &[&str], period: Option<u32>) -> Option<
                 &format!("{}/snapshots", text.trim_end_matches('/')),
             ),
         },
+        ("client-output-buffer-limit", [_, _, _, _, _, ..]) => {
+            Verdict::Check("give each class a line of its own, and convert again".into())
+        }
         ("client-output-buffer-limit", ["pubsub", limits @ ..]) => {
             set("pubsub_output_buffer_limit", &limits.join(" "))
         }
