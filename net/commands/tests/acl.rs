@@ -211,7 +211,7 @@ fn a_file_is_read_whole_or_not_at_all() {
     assert_eq!(told, expected);
     assert_eq!(users, before);
     users
-        .load(b"\xef\xbb\xbfuser ann on >pw ~* +@all\r\n\r\nuser bob (+get ~a) ( ~b )\r\n")
+        .load(b"\xef\xbb\xbfuser ann on >pw ~* +@all\r\n\r\n# a comment\r\nuser bob (+get ~a) ( ~b )\r\n")
         .expect("fine");
     let again = users.to_file();
     let mut read = Users::default();

@@ -164,7 +164,7 @@ impl Users {
         for (line, text) in (1..).zip(text.split(|&byte| byte == b'\n')) {
             let mut words = text.trim_ascii().split(|&byte| byte == b' ');
             let keyword = words.next().unwrap_or_default();
-            if keyword.is_empty() {
+            if keyword.is_empty() || keyword.starts_with(b"#") {
                 continue;
             }
             let mut refuse = |text| errors.push(FileError { line, text });
