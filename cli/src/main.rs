@@ -195,7 +195,7 @@ fn serve(
 ) -> Result<Losses, Box<dyn Error>> {
     let config = started.resolve();
     let mut config = config.map_err(|error| settings.locate(error))?;
-    started.warn_of_padded_password();
+    started.warn_of_odd_password();
     config.file = settings.file()?;
     config.log = Some(log.clone());
     let mut reloader = Reloader::new(settings, started)?;

@@ -4,6 +4,11 @@ use super::Settings;
 
 impl Settings {
     pub(super) fn or(self, file: Self) -> Self {
+        // The two are one setting, given in either way.
+        let (requirepass, requirepass_file) = match (self.requirepass, self.requirepass_file) {
+            (None, None) => (file.requirepass, file.requirepass_file),
+            given => given,
+        };
         Self {
             config: self.config,
             bind: self.bind.or(file.bind),
@@ -16,8 +21,8 @@ impl Settings {
             memcached_port: self.memcached_port.or(file.memcached_port),
             memcached_unix_socket: self.memcached_unix_socket.or(file.memcached_unix_socket),
             unix_socket_perm: self.unix_socket_perm.or(file.unix_socket_perm),
-            requirepass: self.requirepass.or(file.requirepass),
-            requirepass_file: self.requirepass_file.or(file.requirepass_file),
+            requirepass,
+            requirepass_file,
             aclfile: self.aclfile.or(file.aclfile),
             tls_port: self.tls_port.or(file.tls_port),
             tls_http_port: self.tls_http_port.or(file.tls_http_port),

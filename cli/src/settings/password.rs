@@ -69,8 +69,11 @@ impl Settings {
         Ok(Some(line.to_owned()))
     }
 
-    /// Warns of a password file whose line begins or ends with a space. Nobody sees it, but clients must send it.
-    pub(crate) fn warn_of_padded_password(&self) {
+    /// Warns of an empty password, as an unset variable gives it, and of a space at either end of a password file's line.
+    pub(crate) fn warn_of_odd_password(&self) {
+        if self.requirepass == Some(Secret::default()) {
+            tracing::warn!("requirepass is empty, so it protects nothing");
+        }
         if let (Some(path), Ok(Some(text))) = (&self.requirepass_file, self.password_text())
             && text.trim() != text
         {
@@ -124,6 +127,16 @@ mod tests {
                 "{text:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_flag_overrides_the_other_form_in_the_file() {
+        let given = Settings {
+            requirepass: Some(Secret("flag".into())),
+            ..Settings::default()
+        };
+        let both = given.or(toml::from_str("requirepass_file = 'missing'").expect("valid"));
+        assert_eq!(both.password_text().expect("one"), Some("flag".into()));
     }
 
     #[test]

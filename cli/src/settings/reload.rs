@@ -104,7 +104,7 @@ impl Reloader {
     fn read(&self) -> Result<(Tunable, Vec<String>), SettingsError> {
         let settings = self.given.with_file()?;
         let tunable = settings.tunable()?;
-        settings.warn_of_padded_password();
+        settings.warn_of_odd_password();
         let fixed = differing(&self.started, &settings);
         // The next start must not fail either.
         settings.resolve()?;

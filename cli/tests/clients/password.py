@@ -207,6 +207,22 @@ def changed_in_its_file(context):
 
 
 @check(timeout=30, shards=(1,), only="fulmar")
+def never_lost_by_accident(context):
+    """Not by writing back what CONFIG GET shows, and not by moving it from the configuration to the ACL file."""
+    with tempfile.TemporaryDirectory() as directory:
+        config, users = Path(directory, "fulmar.toml"), Path(directory, "users.acl")
+        config.write_text('requirepass = "old"')
+        users.write_text("user default on >new ~* &* +@all")
+        with context.serve(config=config, aclfile=users) as server, Connection(server.port) as link:
+            link.ok("AUTH", "old")
+            link.ok("CONFIG", "SET", *link.ok("CONFIG", "GET", "requirepass"))
+            link.ok("AUTH", "old")
+            config.write_text("")
+            reload(server, "requirepass")
+            equal([link.call("AUTH", "default", word) == b"OK" for word in ("old", "new")], [False, True], "the passwords")
+
+
+@check(timeout=30, shards=(1,), only="fulmar")
 def space_in_its_file(context):
     """A trailing space is part of the password, and gets a warning at the start and at SIGHUP."""
     with tempfile.TemporaryDirectory() as directory:

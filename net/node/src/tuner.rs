@@ -70,7 +70,7 @@ impl Tuner {
 
     /// Sets the password of the default user. Connected clients stay.
     pub fn set_password(&self, password: Option<Password>) {
-        self.node.process.access.set_password(password);
+        self.node.process.access.reload_password(password);
     }
 
     /// Reads the files for TLS again. New connections use them, unless they are invalid.

@@ -142,6 +142,8 @@ const PARAMETERS: [(&str, Parameter); 43] = [
     ("unixsocketperm", Parameter::Unixsocketperm),
 ];
 
+/// Stands for the password, of which the server keeps only a hash.
+const HIDDEN: &str = "(hidden)";
 const IMMUTABLE: &str = "can't set immutable config";
 const NOT_A_LOG_LEVEL: &str =
     "argument(s) must be one of the following: debug, verbose, notice, warning";
@@ -219,8 +221,7 @@ impl Parameter {
             Self::ProtectedMode if config.is_protected => "yes".into(),
             Self::ProtectedMode => "no".into(),
             Self::ProtoMaxBulkLen => config.value_bytes_max.to_string(),
-            // The server keeps only a hash of it.
-            Self::Requirepass if config.has_password => "(hidden)".into(),
+            Self::Requirepass if config.has_password => HIDDEN.into(),
             Self::Save if config.snapshot_every_seconds > 0 => {
                 format!("{} 0", config.snapshot_every_seconds)
             }
@@ -404,6 +405,8 @@ fn change(
             Some(bytes) => Ok(Some(ConfigChange::MemoryMax(bytes))),
             None => Err(NOT_MEMORY),
         },
+        // Tools write back what CONFIG GET has shown.
+        Parameter::Requirepass if config.has_password && value == HIDDEN.as_bytes() => Ok(None),
         Parameter::ClientOutputBufferLimit => {
             let normal = config.client_buffer_bytes_max;
             let limit = buffer_limit::parse(value, normal, config.subscriber_limit)?;

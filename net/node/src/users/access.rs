@@ -158,6 +158,23 @@ impl Access {
         });
     }
 
+    /// Takes the password of a configuration that was read again. Without one the ACL file's default user counts, as at a start.
+    pub(crate) fn reload_password(&self, password: Option<Password>) {
+        if password.is_some() || self.file.is_none() {
+            return self.set_password(password);
+        }
+        *lock(&self.password) = None;
+        let taken = self.users_of_file().and_then(|of_file| {
+            self.change(|users| {
+                users.take_from(&of_file, of_file.default_user().name());
+                Ok(())
+            })
+        });
+        if let Err(error) = taken {
+            tracing::error!("the default user keeps its passwords: {error}");
+        }
+    }
+
     fn update_always(&self, change: impl FnOnce(&mut Users)) {
         let Ok(()) = self.update::<Infallible>(|_, users| {
             change(users);
