@@ -41,12 +41,11 @@ impl DelayedFlush {
         let Some(newer_ms @ 1..) = other.asked_unix_ms.checked_sub(self.asked_unix_ms) else {
             return;
         };
-        let is_imminent = |at: Time| at.0 <= now.time.0 + SPREAD_MS;
         self.asked_unix_ms = other.asked_unix_ms;
         self.at = match (self.at, other.at) {
             // The same flush, which only one of the two has done so far.
-            (Some(own), None) if is_imminent(own) => Some(own),
-            (None, Some(at)) if is_imminent(at) && newer_ms < SPREAD_MS => None,
+            (Some(own), None) if self.is_imminent(now.time) => Some(own),
+            (None, Some(_)) if other.is_imminent(now.time) && newer_ms < SPREAD_MS => None,
             (_, at) => at,
         };
     }
@@ -60,6 +59,11 @@ impl DelayedFlush {
 
     pub(crate) fn is_due(self, now: Time) -> bool {
         self.at.is_some_and(|at| at <= now)
+    }
+
+    /// Whether another node may do it before long, or has done it.
+    pub(crate) fn is_imminent(self, now: Time) -> bool {
+        self.is_due(Time(now.0 + SPREAD_MS))
     }
 
     /// True once, when its time has come.

@@ -216,6 +216,8 @@ impl Shard {
 
     /// Pauses the writes of some ranges until [`resume_writes`](Self::resume_writes).
     pub fn pause_writes(&mut self, ranges: impl Iterator<Item = Range>, now: Now) {
+        // Pauses can follow each other without a tick between them.
+        self.flush_if_due(now);
         self.writes_paused_since = now.time;
         ranges.for_each(|range| self.paused_writes.insert(range));
         self.consumers.locks.make_way_for(&self.paused_writes, now);
@@ -226,6 +228,8 @@ impl Shard {
     pub fn try_hand_over(&mut self, range: Range, successor: NodeId) -> bool {
         let is_ready = self.reservations.owner(range.index()).is_none()
             && !self.consumers.locks.has_range(range)
+            // The successor may have flushed before it gets the range, and this node would flush only after.
+            && !self.delayed_flush.is_imminent(self.cache.time())
             && (self.replication())
                 .is_some_and(|one| one.is_caught_up(range, successor) && !one.is_confirming(range));
         if is_ready && self.paused_writes.contains(range) {

@@ -909,6 +909,22 @@ fn what_is_paused_is_read_and_not_written() {
 }
 
 #[test]
+fn a_range_is_flushed_before_it_is_handed_over() {
+    let mut world = pair(ROOMY);
+    world.run(0, &[b"SET", b"{a}k", b"1"]);
+    world.settle();
+    world.run(0, &[b"MCFLUSH", b"1"]);
+    let (mut now, range) = (world.now, range_a());
+    let shard = &mut world.nodes[0].shards[0];
+    shard.pause_writes([range].into_iter(), now);
+    assert!(!shard.try_hand_over(range, NodeId(2)));
+    shard.resume_writes();
+    now.time.0 += 1_000;
+    shard.pause_writes([range].into_iter(), now);
+    assert!(shard.cache().is_empty());
+}
+
+#[test]
 fn a_range_is_not_read_once_its_successor_may_write() {
     let mut world = pair(ROOMY);
     world.run(0, &[b"SET", b"{a}k", b"1"]);
