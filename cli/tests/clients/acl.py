@@ -313,8 +313,8 @@ def files(context):
         write(FILE.replace("\n", "\r\n").replace("bob", "bib"))
         equal([ask("ACL", "LOAD"), ask("ACL", "LIST")], [b"+OK\r\n", users.replace(b"bob", b"bib")], "CRLF")
         if not context.is_redis:
-            write("\ufeff" + FILE.strip())
-            equal(both.links[1].ok("ACL", "LOAD"), b"OK", "a byte-order mark")
+            write("\ufeff# Redis 7 refuses a comment, Redis 8 skips it.\n" + FILE.strip())
+            equal(both.links[1].ok("ACL", "LOAD"), b"OK", "a byte-order mark and a comment")
             both.links[1].send(encode("ACL", "LIST"))
             equal(in_order(both.links[1].frame()), users, "a byte-order mark")
         for path in paths:

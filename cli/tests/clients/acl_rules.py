@@ -62,7 +62,7 @@ user default on nopass ~* &* +@all
 user bob off nopass resetchannels -@all +@all -select +select|0 -hset -@stream
 """
 BROKEN_FILES = (
-    "user ann on\n# a comment\n", "user ann on nopass # a comment\n", "user ann on\nuser ann on\n", "USER ann on\n",
+    "user ann on\n; no comment\n", "user ann on nopass # a comment\n", "user ann on\nuser ann on\n", "USER ann on\n",
     "\nuser ann +nosuch bogus\n\nuser bob >x ~* ~y\nuser\n", 'user "ann" "on"\n', "user  ann on\n", "ann on\n",
     "user ann (+get ~a\n", "user ann <pw\n", "user ann ~*\tallcommands\n", "user ann +config|get|x +config|nosuch")
 
