@@ -10,7 +10,7 @@ use crate::{Change, Now, Shard};
 /// Nodes execute one command, and later its flush, at most this far apart.
 const SPREAD_MS: u64 = 1_000;
 /// A flush waits for a tick and for leases, and must not delete what is written after its time. So it begins this early.
-/// memcached's begins up to a second early.
+/// memcached's begins one to two seconds early.
 pub(crate) const EARLY_MS: u64 = 400;
 /// A node that flushes this late has stalled, so others may have flushed in its place.
 const LATE_MS: u64 = 500;
