@@ -119,11 +119,7 @@ fn of_server(directives: &[Directive]) -> Translation {
     {
         translation.push("port 0", Verdict::set("no_tcp", "true"));
     }
-    if translation
-        .value_of("aclfile")
-        .and(translation.value_of("requirepass"))
-        .is_some()
-    {
+    if translation.value_of("aclfile").is_some() && translation.value_of("requirepass").is_some() {
         let advice = "this password works even if the ACL file gives the default user another; remove it if it is outdated";
         translation.push("requirepass with aclfile", Verdict::Check(advice.into()));
     }
