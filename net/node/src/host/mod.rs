@@ -73,6 +73,11 @@ pub trait Clocks {
     /// The wall clock, as the time since 1970.
     fn unix_time(&self) -> Duration;
 
+    /// The same in milliseconds.
+    fn unix_ms(&self) -> u64 {
+        u64::try_from(self.unix_time().as_millis()).unwrap_or(u64::MAX)
+    }
+
     /// The wall clock minus [`boot_ms`](Self::boot_ms), rounded up.
     fn unix_offset_ms(&self) -> i64;
 

@@ -115,10 +115,7 @@ impl ShareRules {
         host: &Arc<dyn Host>,
         change: impl FnOnce(&mut Records, Stamp) -> Result<(), String>,
     ) -> Result<bool, String> {
-        let stamp = (
-            u64::try_from(host.unix_time().as_millis()).unwrap_or(u64::MAX),
-            self.own,
-        );
+        let stamp = (host.unix_ms(), self.own);
         let mut records = lock(&self.records);
         let mut changed = records.clone();
         change(&mut changed, stamp)?;

@@ -130,7 +130,7 @@ impl Access {
     ) -> Result<(), E> {
         self.update(|before, users| {
             change(users)?;
-            self.record_changes(before, users, self.unix_ms());
+            self.record_changes(before, users, self.host.unix_ms());
             Ok(())
         })
     }
@@ -249,7 +249,7 @@ impl Access {
                     tracing::warn!("the ACL file's edit of the user {name} is skipped, since a command has changed that user later; ACL LOAD applies the whole file");
                 }
             }
-            self.record_changes(before, users, edited_ms.unwrap_or_else(|| self.unix_ms()));
+            self.record_changes(before, users, edited_ms.unwrap_or_else(|| self.host.unix_ms()));
             Ok(())
         });
     }
@@ -354,10 +354,6 @@ impl Access {
         if is_news {
             cluster.keep(&self.host);
         }
-    }
-
-    fn unix_ms(&self) -> u64 {
-        u64::try_from(self.host.unix_time().as_millis()).unwrap_or(u64::MAX)
     }
 
     fn record_changes(&self, before: &Users, after: &Users, unix_ms: u64) {
