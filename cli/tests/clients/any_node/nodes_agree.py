@@ -159,6 +159,10 @@ def news_passes_a_backlog_of_forwarded_writes(context):
             sent.result()
 
 
+def wait_for_events(node, classes, seconds):
+    wait_until(lambda: node.call("CONFIG", "GET", "notify-keyspace-events")[1] == classes, seconds, "it has the setting", 0.2)
+
+
 @check(timeout=60, shards=(1,), only="fulmar")
 def a_restarted_node_gets_the_keyspace_events_of_the_others(context):
     with Cluster(context, 3) as cluster:
@@ -166,7 +170,7 @@ def a_restarted_node_gets_the_keyspace_events_of_the_others(context):
         first.call("CONFIG", "SET", "notify-keyspace-events", "Ex")
         last.kill()
         last.start()
-        wait_until(lambda: last.call("CONFIG", "GET", "notify-keyspace-events")[1] == b"xE", 30, "it has the setting", 0.2)
+        wait_for_events(last, b"xE", 30)
 
 
 @check(timeout=60, shards=(1,), only="fulmar")
@@ -178,7 +182,7 @@ def a_stalled_node_gets_the_keyspace_events_of_the_others(context):
         cluster.wait_ready(owners=2)
         first.call("CONFIG", "SET", "notify-keyspace-events", "E$")
         last.resume()
-        wait_until(lambda: last.call("CONFIG", "GET", "notify-keyspace-events")[1] == b"$E", 15, "it has the setting", 0.2)
+        wait_for_events(last, b"$E", 15)
 
 
 @check(timeout=60, shards=(1,), only="fulmar")
