@@ -94,10 +94,8 @@ impl Shard {
         let Some(at) = self.delayed_flush.at.filter(|&at| at <= now.time) else {
             return;
         };
-        let (late_ms, whole) = (
-            now.time.0 - at.0,
-            self.replication().filter(|one| one.is_whole()),
-        );
+        let late_ms = now.time.0 - at.0;
+        let whole = self.replication().filter(|one| one.is_whole());
         // The primary's flush can arrive before its news.
         let is_done = (whole.and_then(Replication::followed_flush_at))
             .is_some_and(|done| done.0 + SPREAD_MS >= at.0);

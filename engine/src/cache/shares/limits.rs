@@ -28,8 +28,8 @@ impl Cache {
             .saturating_sub(bytes.div_ceil(PAGE_BYTES));
         let is_for_excess = bytes > 0 && self.has_excess(share);
         let ledger = &mut self.ledgers[share.index()];
-        (ledger.pages_max, ledger.is_for_excess) =
-            ((bytes > 0).then_some(pages_max), is_for_excess);
+        ledger.pages_max = (bytes > 0).then_some(pages_max);
+        ledger.is_for_excess = is_for_excess;
     }
 
     fn has_excess(&self, share: ShareId) -> bool {

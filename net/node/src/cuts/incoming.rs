@@ -97,7 +97,7 @@ struct State {
     primary: Option<Start>,
     epoch: Epoch,
     is_paused: bool,
-    /// That of its newest connection.
+    /// The session with which the primary's newest connection began.
     first_session: u64,
     /// Those of its last cut.
     labels: Option<Labels>,

@@ -77,7 +77,7 @@ pub(crate) struct InboundNodeSession {
     sent_ms: Option<u64>,
     lateness: Lateness,
     cut: Option<ArrivingCut>,
-    /// That of its first cut.
+    /// The session of this connection's first cut.
     first_session: Option<u64>,
     /// Since when the other node has had a newer topology than this one.
     ahead_since: Option<Time>,
