@@ -1,6 +1,6 @@
 //! `fulmar cluster stop`: stops all nodes at one point of their logs, each with a snapshot.
 
-use std::thread::sleep;
+use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use super::status::Member;
@@ -14,6 +14,8 @@ const REPLICAS_WAIT: Duration = Duration::from_secs(2);
 const ATTEMPTS_COUNT: usize = 5;
 /// How long each attempt waits for a node that steps down to join again and merge its writes.
 const STEP_DOWN_WAIT: Duration = Duration::from_secs(10);
+/// A node gives up a snapshot by itself if that makes no progress.
+const SAVE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
     for _ in 0..ATTEMPTS_COUNT {
@@ -25,7 +27,7 @@ pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
     Ok(Ending::Unwell)
 }
 
-/// Pauses the writes of all members, and returns them. `None` if the topology has changed meanwhile, or is about to.
+/// Pauses the writes of all members, has them save, and returns them. `None` if the topology has changed meanwhile, or is about to.
 fn freeze(first: &mut Node) -> Result<Option<Vec<Node>>, NodeError> {
     let (asked, mut status) = (Instant::now(), first.status()?);
     while status.step_down {
@@ -60,13 +62,41 @@ fn freeze(first: &mut Node) -> Result<Option<Vec<Node>>, NodeError> {
         };
         sleep(ROUND_GAP);
     }
+    save(&mut nodes).inspect_err(|_| {
+        errln!("fulmar: not all nodes have saved a snapshot, so nothing was stopped");
+    })?;
     Ok((first.status()?.epoch == status.epoch).then_some(nodes))
 }
 
+/// Has all nodes save while they stay frozen. Nobody learns whether the snapshot of a stopping node fails.
+fn save(nodes: &mut [Node]) -> Result<(), NodeError> {
+    let begin = |node: &Node| {
+        let mut saver = node.another(node.address())?;
+        Ok(thread::spawn(move || {
+            saver.query::<()>(&["SAVE"], SAVE_MAX)
+        }))
+    };
+    let mut saves: Vec<_> = nodes.iter().map(begin).collect::<Result<_, NodeError>>()?;
+    while !saves.is_empty() {
+        sleep(ROUND_GAP);
+        stay_frozen(nodes)?;
+        for save in saves.extract_if(.., |save| save.is_finished()) {
+            match save.join().expect("a query does not panic") {
+                // Stopping has never needed that right.
+                Err(NodeError::Refused { text, .. }) if text.starts_with("NOPERM") => {}
+                saved => saved?,
+            }
+        }
+    }
+    Ok(())
+}
+
+fn stay_frozen(nodes: &mut [Node]) -> Result<(), NodeError> {
+    (nodes.iter_mut()).try_for_each(|node| node.ask::<u64>(&["FREEZE"]).map(drop))
+}
+
 fn shut_down(mut nodes: Vec<Node>) -> Result<Ending, NodeError> {
-    nodes
-        .iter_mut()
-        .try_for_each(|node| node.ask::<u64>(&["FREEZE"]).map(drop))?;
+    stay_frozen(&mut nodes)?;
     let failures: Vec<_> = nodes
         .iter_mut()
         .filter_map(|node| node.shut_down().err())

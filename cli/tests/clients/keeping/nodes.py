@@ -48,7 +48,15 @@ def stopped_and_started(context):
             fill(link, 2_000, has_databases=False)
         want = state(first.port)
         cluster.wait_still(first)
-        cluster.operator("stop")
+        require("nothing was stopped" in cluster.operator("stop", exit_code=3), "a node can't save")
+        require(first.call("PING") == second.call("PING") == third.call("PING"), "a node has stopped")
+        wait_until(lambda: first.call("DEL", "none") == 0, 10, "writes go on")
+        # As if the disk had failed only after that test.
+        cluster.wait_still(first)
+        wait_until(lambda: sum(node.call("CLUSTER", "FREEZE") for node in cluster.nodes) == 0, 10, "the replicas have all writes")
+        for node in cluster.nodes:
+            with node.connect() as link:
+                link.send(encode("SHUTDOWN", "FORCE"))
         require([node.server.wait(30) for node in cluster.nodes] == [0, 5, 0], "wrong exit codes")
         os.rmdir(obstacle)
         for node in (third, first, second):
