@@ -37,7 +37,8 @@ pub fn head(titles: &[&str]) -> String {
 
 /// A flag as it is typed, its meaning, and its default.
 pub fn describe(flag: &Arg) -> [String; 3] {
-    let takes_value = flag.get_action().takes_values();
+    let takes_value = flag.get_action().takes_values()
+        && flag.get_num_args().is_none_or(|count| count.takes_values());
     let short = flag.get_short().map(|short| format!("-{short},"));
     let value = flag.get_value_names().filter(|_| takes_value).map(|names| {
         names.join(" ")

@@ -85,8 +85,13 @@ pub(crate) struct Settings {
     )]
     sentinel_names: Option<Vec<String>>,
     /// Let clients look up the master at --sentinel-port without a password; data and admin commands still need one
-    #[arg(long, env = "FULMAR_OPEN_SENTINEL")]
-    open_sentinel: bool,
+    #[arg(
+        long,
+        env = "FULMAR_OPEN_SENTINEL",
+        num_args = 0,
+        default_missing_value = "true"
+    )]
+    open_sentinel: Option<bool>,
     /// How INFO and ROLE describe replication [default: fulmar]
     #[arg(long, value_name = "STYLE", env = "FULMAR_REPLICATION_INFO")]
     replication_info: Option<choices::ReplicationInfo>,
@@ -105,8 +110,13 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "MODE", env = "FULMAR_UNIX_SOCKET_PERM")]
     unix_socket_perm: Option<Permissions>,
     /// Open no port, and serve only the Unix sockets
-    #[arg(long, env = "FULMAR_NO_TCP")]
-    no_tcp: bool,
+    #[arg(
+        long,
+        env = "FULMAR_NO_TCP",
+        num_args = 0,
+        default_missing_value = "true"
+    )]
+    no_tcp: Option<bool>,
     /// Password that clients must send with AUTH or in the HTTP Authorization header
     #[arg(
         long,
@@ -127,8 +137,13 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "WHEN", env = "FULMAR_PROTECTED_MODE")]
     protected_mode: Option<Switch>,
     /// Serve /-/metrics without authentication
-    #[arg(long, env = "FULMAR_OPEN_METRICS")]
-    open_metrics: bool,
+    #[arg(
+        long,
+        env = "FULMAR_OPEN_METRICS",
+        num_args = 0,
+        default_missing_value = "true"
+    )]
+    open_metrics: Option<bool>,
     /// Port for RESP over TLS, in addition to --port
     #[arg(long, value_name = "PORT", env = "FULMAR_TLS_PORT")]
     tls_port: Option<u16>,
@@ -247,8 +262,13 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_MAX_AGE")]
     snapshot_max_age: Option<u32>,
     /// Serve clients while the snapshot loads. Evictable keys are misses until loaded; the most recently used load first
-    #[arg(long, env = "FULMAR_SERVE_WHILE_LOADING")]
-    serve_while_loading: bool,
+    #[arg(
+        long,
+        env = "FULMAR_SERVE_WHILE_LOADING",
+        num_args = 0,
+        default_missing_value = "true"
+    )]
+    serve_while_loading: Option<bool>,
     /// Sample keys and requests for PREFIXES and the live page [default: yes]
     #[arg(long, value_name = "WHEN", env = "FULMAR_SAMPLING")]
     sampling: Option<Switch>,
@@ -326,8 +346,13 @@ pub(crate) struct Settings {
     )]
     log_level: Option<log::Level>,
     /// Run as a cluster node; required by the options below
-    #[arg(long, env = "FULMAR_CLUSTER")]
-    cluster: bool,
+    #[arg(
+        long,
+        env = "FULMAR_CLUSTER",
+        num_args = 0,
+        default_missing_value = "true"
+    )]
+    cluster: Option<bool>,
     /// TCP and UDP port for traffic between nodes [default: the RESP port + 10000]
     #[arg(long, value_name = "PORT", env = "FULMAR_CLUSTER_PORT")]
     cluster_port: Option<u16>,
@@ -336,8 +361,13 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "PORT", env = "FULMAR_CLUSTER_CLIENT_PORT")]
     cluster_client_port: Option<u16>,
     /// Advertise each core to cluster clients as a primary, at the ports after --cluster-client-port; implies --cluster
-    #[arg(long, env = "FULMAR_CORE_PORTS")]
-    core_ports: bool,
+    #[arg(
+        long,
+        env = "FULMAR_CORE_PORTS",
+        num_args = 0,
+        default_missing_value = "true"
+    )]
+    core_ports: Option<bool>,
     /// Nodes to join, by host and cluster port; a name stands for all its addresses. If omitted, a new node creates its
     /// own cluster
     #[arg(
@@ -367,8 +397,13 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "N", env = "FULMAR_WEIGHT")]
     weight: Option<u16>,
     /// Hold no keys: only vote and forward commands, as the small third machine of a cluster; needs --join
-    #[arg(long, env = "FULMAR_VOTE_ONLY")]
-    vote_only: bool,
+    #[arg(
+        long,
+        env = "FULMAR_VOTE_ONLY",
+        num_args = 0,
+        default_missing_value = "true"
+    )]
+    vote_only: Option<bool>,
     /// Directory for the node's identity and votes; cached data is never stored there [default: fulmar-PORT]
     #[arg(long, value_name = "DIR", env = "FULMAR_NODE_DIR")]
     #[serde(serialize_with = "file::path_text")]

@@ -69,6 +69,21 @@ fn ping_asks_the_server_that_the_environment_describes() {
 }
 
 #[test]
+fn a_variable_turns_off_a_switch_of_the_file() {
+    let directory = tempdir().expect("a directory");
+    let file = directory.path().join("fulmar.toml");
+    std::fs::write(&file, "no_tcp = true\nvote_only = true\n").expect("written");
+    let error_with = |value| {
+        let mut command = fulmar(&["serve"]);
+        let command = (command.env("FULMAR_CONFIG", &file)).env("FULMAR_NO_TCP", value);
+        String::from_utf8(run(command).stderr).expect("text")
+    };
+    // Each of the two is an error by itself, and the first is reported.
+    assert!(error_with("true").contains("tcp"));
+    assert!(error_with("false").contains("vote"));
+}
+
+#[test]
 fn shells_learn_all_commands_and_flags() {
     for shell in ["bash", "elvish", "fish", "powershell", "zsh"] {
         let output = run(&mut fulmar(&["completions", shell]));

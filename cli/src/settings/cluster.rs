@@ -63,7 +63,7 @@ pub(crate) enum ClusterSettingsError {
 impl Settings {
     /// A single server has a slot map only as a cluster of one.
     pub(super) fn is_cluster(&self) -> bool {
-        self.cluster || self.core_ports
+        self.cluster == Some(true) || self.core_ports == Some(true)
     }
 
     /// The configuration of the cluster, if the node is to belong to one.
@@ -115,7 +115,7 @@ impl Settings {
         if weight == 0 {
             return Err(ClusterSettingsError::Weight(weight));
         }
-        if self.vote_only
+        if self.vote_only == Some(true)
             && (join.is_empty()
                 || self
                     .format_level
@@ -130,14 +130,14 @@ impl Settings {
             announce_host,
             announce_port,
             client_port: self.cluster_client_port,
-            has_core_ports: self.core_ports,
+            has_core_ports: self.core_ports == Some(true),
             join,
             bootstrap_expect: expect,
             replicas,
             layout,
             zone: Zone::new(&zone).map_err(|_| ClusterSettingsError::Zone(zone))?,
             weight,
-            is_vote_only: self.vote_only,
+            is_vote_only: self.vote_only == Some(true),
             directory: directory.unwrap_or_else(|| format!("fulmar-{resp_port}").into()),
             minority: match self.minority {
                 None | Some(MinorityMode::Serve) => Minority::Serve,
@@ -177,7 +177,7 @@ impl Settings {
             ("--announce", self.announce.is_some()),
             ("--zone", self.zone.is_some()),
             ("--weight", self.weight.is_some()),
-            ("--vote-only", self.vote_only),
+            ("--vote-only", self.vote_only == Some(true)),
             ("--node-dir", self.node_dir.is_some()),
             ("--minority", self.minority.is_some()),
             ("--unanswered-writes", self.unanswered_writes.is_some()),
@@ -249,7 +249,7 @@ mod tests {
 
     fn cluster() -> Settings {
         Settings {
-            cluster: true,
+            cluster: Some(true),
             ..Settings::default()
         }
     }
@@ -301,7 +301,7 @@ mod tests {
         };
         use ClusterSettingsError as Error;
         let without = refused(|s| {
-            s.cluster = false;
+            s.cluster = None;
             s.weight = Some(2);
         });
         assert!(matches!(without, Error::NotACluster("--weight")));

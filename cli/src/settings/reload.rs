@@ -1,6 +1,6 @@
 //! Reloads the configuration file while the server runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use fulmar_server::{ConfigChange, Eviction, LogLevel, Password, ShareRule, Tuner};
@@ -24,6 +24,8 @@ pub(super) struct Tunable {
     pub(super) eviction: Eviction,
     pub(super) shares: Vec<ShareRule>,
     pub(super) parameters: BTreeMap<&'static str, ConfigChange>,
+    /// The settings that were not left to their defaults.
+    pub(super) named: BTreeSet<String>,
 }
 
 /// The names of the tunable settings in the file.
@@ -115,7 +117,9 @@ impl Reloader {
 /// Applies the changes, and returns them as text.
 fn apply(before: &Tunable, now: &mut Tunable, server: &Tuner) -> Vec<String> {
     let mut changes = Vec::new();
-    if before.clients_max != now.clients_max {
+    // A new line counts even with the default value, since CONFIG SET may have changed that.
+    let added = &now.named - &before.named;
+    if before.clients_max != now.clients_max || added.contains("maxclients") {
         let fitting = server.set_clients_max(now.clients_max);
         changes.push(format!("maxclients {} -> {fitting}", before.clients_max));
     }
@@ -134,7 +138,7 @@ fn apply(before: &Tunable, now: &mut Tunable, server: &Tuner) -> Vec<String> {
         let (before, now) = (&before.http_hosts, &now.http_hosts);
         changes.push(format!("http_hosts {before:?} -> {now:?}"));
     }
-    if before.log_level != now.log_level {
+    if before.log_level != now.log_level || added.contains("log_level") {
         server.set_log_level(now.log_level);
         let (before, now) = (before.log_level.name(), now.log_level.name());
         changes.push(format!("log_level {before} -> {now}"));
@@ -151,7 +155,7 @@ fn apply(before: &Tunable, now: &mut Tunable, server: &Tuner) -> Vec<String> {
             Err(reason) => format!("max_memory {limit} was not applied: the {reason}"),
         });
     }
-    if before.eviction != now.eviction {
+    if before.eviction != now.eviction || added.contains("eviction") {
         server.set_eviction(now.eviction);
         let (before, now) = (before.eviction.name(), now.eviction.name());
         changes.push(format!("eviction {before} -> {now}"));

@@ -14,7 +14,7 @@ use fulmar_server::{
 use super::choices::ReplicationInfo;
 use super::choices::{DispatchMode, IoChoice, Switch};
 use super::permissions::Permissions;
-use super::reload::Tunable;
+use super::reload::{Tunable, by_name};
 use super::{Settings, SettingsError, defaults, file};
 use crate::log::{self, Log};
 use crate::size::Size;
@@ -62,11 +62,16 @@ impl Settings {
             shares,
             memory_max: _,
             parameters,
+            named: _,
         } = settings.tunable()?;
         let (value_size, databases) = (settings.value_size()?, settings.databases()?);
         let http_port = settings
             .http_port
-            .unwrap_or(if settings.no_tcp { 0 } else { HTTP_PORT });
+            .unwrap_or(if settings.no_tcp == Some(true) {
+                0
+            } else {
+                HTTP_PORT
+            });
         settings.check_no_tcp()?;
         let memory_bytes_max = settings.memory_bytes_max(&granted, shards)?;
         let client_buffer = settings.client_output_buffer_limit;
@@ -75,7 +80,7 @@ impl Settings {
         let config = Config {
             bind: settings.bind(),
             port: settings.resp_port(),
-            has_tcp: !settings.no_tcp,
+            has_tcp: settings.no_tcp != Some(true),
             sentinel_port: settings.sentinel_port.filter(|&port| port != 0),
             sentinel_names: (settings.sentinel_names.clone())
                 .unwrap_or_else(|| vec![SENTINEL_NAME.to_owned()]),
@@ -92,7 +97,7 @@ impl Settings {
             password,
             users_file: settings.aclfile.clone(),
             tls: settings.tls()?,
-            are_metrics_open: settings.open_metrics,
+            are_metrics_open: settings.open_metrics == Some(true),
             is_protected: settings.protected_mode == Some(Switch::Yes),
             shards,
             cpus,
@@ -192,9 +197,9 @@ impl Settings {
     fn is_sentinel_open(&self) -> Result<bool, SettingsError> {
         let is_shared =
             [None, Some(0), Some(self.resp_port()), self.tls_port].contains(&self.sentinel_port);
-        match self.open_sentinel && is_shared {
+        match self.open_sentinel == Some(true) && is_shared {
             true => Err(SettingsError::OpenSentinel),
-            false => Ok(self.open_sentinel),
+            false => Ok(self.open_sentinel == Some(true)),
         }
     }
 
@@ -210,7 +215,7 @@ impl Settings {
         ];
         let wants_port = self.is_cluster() || ports.into_iter().flatten().any(|port| port != 0);
         let has_socket = self.unix_socket.is_some() || self.memcached_unix_socket.is_some();
-        if self.no_tcp && (wants_port || !has_socket) {
+        if self.no_tcp == Some(true) && (wants_port || !has_socket) {
             Err(SettingsError::NoTcp)
         } else {
             Ok(())
@@ -269,6 +274,9 @@ impl Settings {
             memory_max: self.max_memory,
             parameters: self.parameters()?,
             eviction: self.eviction.map(Eviction::from).unwrap_or_default(),
+            named: (by_name(self).into_iter())
+                .filter_map(|(name, value)| (!value.is_null()).then_some(name))
+                .collect(),
         })
     }
 

@@ -9,7 +9,9 @@ use super::{Settings, SettingsError};
 impl Settings {
     /// An empty directory name turns them off.
     pub(super) fn snapshot_config(&self) -> Result<Option<SnapshotConfig>, SettingsError> {
-        if self.serve_while_loading && (self.is_cluster() || self.snapshot_dir.is_none()) {
+        if self.serve_while_loading == Some(true)
+            && (self.is_cluster() || self.snapshot_dir.is_none())
+        {
             return Err(SettingsError::NothingToServeWhileLoading);
         }
         let Some(directory) = &self.snapshot_dir else {
@@ -26,7 +28,7 @@ impl Settings {
             // Backup scripts ask for it by CONFIG GET, from another working directory.
             directory: std::path::absolute(directory).unwrap_or_else(|_| directory.clone()),
             every: (every > 0).then(|| seconds(every)),
-            serves_while_loading: self.serve_while_loading,
+            serves_while_loading: self.serve_while_loading == Some(true),
             has_default_age: self.snapshot_max_age.is_none(),
             age_max: self
                 .snapshot_max_age

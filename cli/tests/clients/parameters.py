@@ -133,6 +133,12 @@ def reloaded(context: Context) -> None:
             reload(server, "fulmar.toml, line 2,")
             # The file with a mistake has changed nothing.
             equal(want.items() - parameters(link).items(), set(), "values that SIGHUP has not applied")
+            path.write_text("")
+            reload(server, "maxclients 300 ->")
+            link.ok("CONFIG", "SET", "maxmemory-policy", "noeviction")
+            path.write_text('eviction = "allkeys-lru"\n')
+            reload(server, "eviction lru -> lru")
+            equal(parameters(link)["maxmemory-policy"], "allkeys-lru", "a new line with the default value")
 
 
 @check(timeout=30, shards=(1,), only="fulmar")
