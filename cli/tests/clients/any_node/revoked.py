@@ -3,7 +3,7 @@
 from checks import check
 from cluster import Cluster
 from harness import require
-from resp import Connection
+from resp import Connection, encode
 
 
 @check(timeout=30, shards=(2,), dispatch=("borrow",))
@@ -31,3 +31,33 @@ def gone_from_other_nodes(context):
                 guest.call("SUBSCRIBE", "news")
                 operator.ok("ACL", "SETUSER", "guest", "resetchannels")
                 require(link.ok("PUBLISH", "news", "late") == 0, "it is counted")
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_node_that_was_away_edits_what_the_cluster_has(context):
+    """Its first commands after a stall and after a restart bring back no password, and find all users, shares and libraries."""
+    library = "#!lua name=library\nredis.register_function('one', function() return 1 end)"
+    with Cluster(context, 3, rebuild_delay=600) as cluster, cluster.nodes[0].connect() as operator:
+        away = cluster.nodes[2]
+        for stalls in True, False:
+            operator.ok("ACL", "SETUSER", "ann", "on", ">leaked", "+@all")
+            early = away.connect()
+            away.pause() if stalls else away.kill()
+            cluster.wait_ready(owners=2, copies=0)
+            operator.ok("ACL", "SETUSER", "ann", "resetpass", ">new")
+            operator.ok("ACL", "SETUSER", "bob")
+            operator.ok("SHARE", "SET", "jobs", "PREFIX", "job:")
+            operator.ok("FUNCTION", "LOAD", library)
+            if not stalls:
+                early.close()
+                away.start()
+                early = away.connect()
+            with early:
+                early.send(encode("ACL", "SETUSER", "ann", "~*") + encode("ACL", "DELUSER", "bob")
+                           + encode("SHARE", "DEL", "jobs") + encode("FUNCTION", "DELETE", "library"))
+                away.resume()
+                replies = [early.frame() for _ in range(4)]
+            require(replies == [b"+OK\r\n", b":1\r\n", b":1\r\n", b"+OK\r\n"], f"{replies}")
+            cluster.wait_ready()
+            for node in cluster.nodes:
+                require("WRONGPASS" in str(node.call("AUTH", "ann", "leaked")), f"the password is back at {node}")

@@ -86,6 +86,7 @@ use crate::host::{ConnectionId, Host};
 use crate::hot::copies::Copies;
 use crate::process::Process;
 use crate::process::core_handle::CoreHandle;
+use crate::request::jobs::catch_up::CaughtUp;
 use crate::script::CoreScripts;
 use crate::shards::contenders::Contenders;
 use crate::shards::latches::{Signal, Taker};
@@ -188,6 +189,7 @@ pub(crate) struct Dispatcher<'n> {
     own_waiter: Arc<Waiter>,
     /// The number of the last part that a job of this core has sent.
     parts_count: usize,
+    pub(crate) caught_up: CaughtUp,
     pub(crate) long_commands: LongCommands<'n>,
     /// The other nodes, if this one belongs to a cluster.
     nodes: Option<Box<RemoteNodes<'n>>>,
@@ -246,6 +248,7 @@ impl<'n> Dispatcher<'n> {
             waits: waits::Waits::default(),
             own_waiter: waits::waiter_of(process, index, ConnectionId::NOBODY, 0),
             parts_count: 0,
+            caught_up: CaughtUp::default(),
             long_commands: LongCommands::default(),
             nodes: process.cluster.as_ref().map(|shared| {
                 let value_bytes_max = config.value_bytes_max;

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! admit     may this client send it now?
+//! catch up  does it edit the cluster's users, shares or libraries?
 //! queue     is it kept for EXEC?
 //! block     may it wait for an element? Then the steps below are taken for each attempt
 //! place     here, on another node (`forward`), or on several (`gather`)?
@@ -36,7 +37,7 @@ mod tracked;
 mod writes;
 
 use fulmar_cluster::ShardIndex;
-use fulmar_commands::table::{CommandId, CommandSpec, lookup};
+use fulmar_commands::table::{CommandId, CommandSpec, Scope, lookup};
 use fulmar_engine::Key;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
@@ -155,6 +156,9 @@ impl Client {
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         let spec = request.spec;
+        if spec.scope == Scope::Connection && self.begin_catch_up(request, context) {
+            return Ok(());
+        }
         if self.transaction.is_open() && is_queued(spec.id) {
             return self.queue(request, context);
         }

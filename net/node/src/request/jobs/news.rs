@@ -11,6 +11,7 @@ use fulmar_commands::server::{
 };
 use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::{Encoder, RespVersion};
+use fulmar_script::Digest;
 use fulmar_shard::{DelayedFlush, KeyEventClasses};
 
 use crate::admin::NodeHandle;
@@ -53,7 +54,11 @@ const EVENTS_DATED: &[u8] = b"events-dated";
 const LISTENING: &[u8] = b"listening";
 /// The last `flush_all`, for members that have missed it.
 const FLUSH: &[u8] = b"flush";
+/// A kind among [`RECORDS`], and the digest of the sender's records. If the receiver has others, it replies with them.
+const RECORDS_WANTED: &[u8] = b"records-wanted";
 
+/// The kinds of news of which the latest change wins.
+const RECORDS: [&[u8]; 3] = [USERS, SHARES, LIBRARIES];
 /// The longest text with records.
 const USERS_BYTES_MAX: usize = 1 << 20;
 
@@ -130,17 +135,77 @@ pub(crate) fn sets_key_events(pairs: &[&[u8]]) -> bool {
     (pairs.iter().step_by(2)).any(|name| name.eq_ignore_ascii_case(b"notify-keyspace-events"))
 }
 
-/// What this node has against the news of another.
-pub(crate) fn objection(
+/// This node's reply to the news of another, unless that is OK.
+pub(crate) fn reply_to(
     kind: &[u8],
     text: &[u8],
     dispatcher: &Dispatcher<'_>,
-) -> Option<CommandError> {
-    let rule = (kind == SHARE_PROPOSED).then(|| str::from_utf8(text).ok()?.parse().ok())??;
-    let reason = dispatcher.process().check_share(&rule).err()?;
-    Some(CommandError::script(format!(
-        "ERR on another node, {reason}"
-    )))
+) -> Option<Result<Vec<u8>, CommandError>> {
+    match kind {
+        SHARE_PROPOSED => {
+            let rule = str::from_utf8(text).ok()?.parse().ok()?;
+            let reason = dispatcher.process().check_share(&rule).err()?;
+            let text = format!("ERR on another node, {reason}");
+            Some(Err(CommandError::script(text)))
+        }
+        RECORDS_WANTED => {
+            let (kind, _) = split_kind(text)?;
+            let records = records(kind, dispatcher);
+            (summary(kind, &records) != text).then(|| Ok([kind, b" ", &records].concat()))
+        }
+        _ => None,
+    }
+}
+
+/// Asks the members that are heard for their records. A reply that is a string is for [`take_records`].
+pub(super) fn ask_for_records(context: &mut Context<'_, '_>) -> Broadcast {
+    let texts = RECORDS.map(|kind| summary(kind, &records(kind, context.dispatcher)));
+    let requests = texts.each_ref().map(|text| NodeRequest::News {
+        kind: RECORDS_WANTED,
+        text,
+    });
+    (context.dispatcher).broadcast(context.id, &requests, |_| true)
+}
+
+pub(super) fn take_records(reply: &[u8], context: &mut Context<'_, '_>) {
+    if let Some((kind, records)) = split_kind(reply) {
+        merge(kind, records, context);
+    }
+}
+
+fn records(kind: &[u8], dispatcher: &Dispatcher<'_>) -> Vec<u8> {
+    match kind {
+        USERS => dispatcher.process().access.texts(USERS_BYTES_MAX).concat(),
+        SHARES => dispatcher.process().shares.text_for_nodes().into(),
+        LIBRARIES => dispatcher.scripts.library_records(),
+        _ => Vec::new(),
+    }
+}
+
+/// Takes the newer ones among another node's records.
+fn merge(kind: &[u8], records: &[u8], context: &mut Context<'_, '_>) {
+    let process = context.dispatcher.process();
+    match kind {
+        USERS => {
+            process.access.merge(records);
+            process.clients.kill_revoked(&process.access.users());
+        }
+        SHARES => {
+            process.merge_shares(records);
+            process.budget.settle(context.tokens);
+        }
+        LIBRARIES => context.dispatcher.scripts.merge_libraries(records),
+        _ => {}
+    }
+}
+
+fn summary(kind: &[u8], records: &[u8]) -> Vec<u8> {
+    [kind, b" ", Digest::of(records).to_string().as_bytes()].concat()
+}
+
+fn split_kind(text: &[u8]) -> Option<(&[u8], &[u8])> {
+    let space = text.iter().position(|&byte| byte == b' ')?;
+    Some((&text[..space], &text[space + 1..]))
 }
 
 /// Applies the news of another node. Those of a later release are ignored.
@@ -153,17 +218,9 @@ pub(crate) fn apply(kind: &[u8], text: &[u8], from: NodeId, context: &mut Contex
             .answer(&command, &mut Encoder::new(unused, RespVersion::Resp2));
     };
     match [kind, text] {
-        [USERS, text] => {
-            process.access.merge(text);
-            return process.clients.kill_revoked(&process.access.users());
-        }
-        [SHARES, text] => {
-            process.merge_shares(text);
-            return process.budget.settle(context.tokens);
-        }
+        [USERS | SHARES | LIBRARIES, records] => return merge(kind, records, context),
         [SCRIPT, text] => return script(ScriptCommand::Load { text }),
         [NO_SCRIPTS, _] => return script(ScriptCommand::Flush),
-        [LIBRARIES, records] => return context.dispatcher.scripts.merge_libraries(records),
         [LIBRARIES_OFFERED, summary] => {
             if (context.dispatcher.scripts.library_summary())
                 .is_none_or(|own| own.as_bytes() != summary)

@@ -409,12 +409,13 @@ impl InboundNodeSession {
                 if let Phase::Open(proven) = &self.phase {
                     news::apply(kind, text, proven.node, context);
                 }
-                let objection = news::objection(kind, text, context.dispatcher);
+                let reply = news::reply_to(kind, text, context.dispatcher);
                 with_sink(
                     forwarded.form(),
                     context.output.replies(),
-                    |sink| match &objection {
-                        Some(error) => sink.error(error),
+                    |sink| match &reply {
+                        Some(Ok(text)) => sink.bulk(text),
+                        Some(Err(error)) => sink.error(error),
                         None => sink.ok(),
                     },
                 );
