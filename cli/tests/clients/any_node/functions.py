@@ -62,6 +62,21 @@ def a_transaction_calls_no_code_that_it_has_replaced(context):
         equal(load_and_call(other, 2), [b"a", 2], "the same again")
 
 
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_conflict_blocks_no_other_library(context):
+    """Two nodes load a function of the same name before they have a quorum."""
+    with Cluster(context, 3, start=False) as cluster:
+        first, second, third = cluster.nodes
+        for node, text in (first, COUNTER), (second, COUNTER.replace("counter", "other")):
+            node.start()
+            require(node.call("FUNCTION", "LOAD", text) in (b"counter", b"other"), "a node without a quorum")
+        third.start()
+        cluster.wait_ready()
+        equal(third.call("FUNCTION", "LOAD", READER), b"reader", "another library")
+        equal(len(third.call("FUNCTION", "LIST")), 3, "libraries")
+        require("add already exists" in str(third.call("FUNCTION", "LOAD", COUNTER.replace("counter", "third"))), "a third one")
+
+
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def reach_all_nodes(context):
     """Also one that was away; and a cluster client may send its library to each."""

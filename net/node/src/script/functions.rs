@@ -165,7 +165,12 @@ impl CoreScripts<'_> {
                 }
                 all.change(name, Some(Arc::clone(library)), author.stamp);
             }
-            match all.settle() {
+            // Two other libraries may conflict, if two nodes have loaded them at once.
+            let is_added = |name: &String| {
+                let mut functions = added.iter().flat_map(|library| &library.functions);
+                functions.any(|one| one.name.eq_ignore_ascii_case(name))
+            };
+            match all.settle().into_iter().find(is_added) {
                 _ if added.is_empty() => Ok(()),
                 Some(name) => Err(CommandError::script(format!(
                     "ERR Function {name} already exists"

@@ -133,8 +133,8 @@ impl Libraries {
         }
     }
 
-    /// To be called after changes. Returns the name of a function that two libraries have; the later one's counts.
-    pub(super) fn settle(&mut self) -> Option<String> {
+    /// To be called after changes. Returns the names of functions that two libraries have; the later one's count.
+    pub(super) fn settle(&mut self) -> Vec<String> {
         let mut all: Vec<_> = self
             .records
             .iter()
@@ -142,7 +142,7 @@ impl Libraries {
             .collect();
         all.sort_by_key(|(_, (stamp, _))| *stamp);
         let mut excess = (all.len() - self.iter().count()).saturating_sub(DELETED_MAX);
-        let mut twice = None;
+        let mut twice = Vec::new();
         self.functions.clear();
         for (name, (_, library)) in all {
             let Some(library) = library else {
@@ -154,12 +154,12 @@ impl Libraries {
             };
             for (function, (name, entry)) in library.functions.iter().zip(library.entries()) {
                 if self.functions.insert(name, entry).is_some() {
-                    twice = Some(function.name.clone());
+                    twice.push(function.name.clone());
                 }
             }
         }
         (self.has_conflict, self.texts_bytes) = (
-            twice.is_some(),
+            !twice.is_empty(),
             self.iter().map(|one| one.counted_bytes()).sum(),
         );
         twice
