@@ -181,6 +181,8 @@ def file_of_a_node(context):
                 equal(users()["bob"], before["bob"], "who is not in the file")
             else:
                 equal(users(), before, "with the same file")
+        cluster.file("users.acl", "user bob on " + f"(~{'x' * 1_000}) " * 1_100)
+        require("at most 1 MB" in str(node.call("ACL", "LOAD")) and "eve" in users(), "rules that no other node could get")
 
 
 @check(timeout=60, shards=(1, 2))

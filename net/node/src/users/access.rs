@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use fulmar_cluster::NodeId;
-use fulmar_commands::acl::{FileError, Password, Users};
+use fulmar_commands::acl::{FileError, Password, User, Users};
 use fulmar_protocol::CommandError;
 
 use super::acl_log::AclLog;
@@ -139,14 +139,17 @@ impl Access {
     pub(crate) fn set_user(&self, name: &[u8], rules: &[&[u8]]) -> Result<(), CommandError> {
         self.change(|users| {
             users.set(name, rules)?;
-            let shared = users.get(name).filter(|_| self.cluster.is_some());
-            match shared.is_some_and(|user| user.line().len() > LINE_BYTES_MAX) {
-                true => Err(CommandError::Other(
-                    "In a cluster, a user's rules may take at most 1 MB. Use fewer patterns",
-                )),
-                false => Ok(()),
-            }
+            (users.get(name)).map_or(Ok(()), |user| self.require_shareable(user))
         })
+    }
+
+    fn require_shareable(&self, user: &User) -> Result<(), CommandError> {
+        match self.cluster.is_some() && user.line().len() > LINE_BYTES_MAX {
+            true => Err(CommandError::Other(
+                "In a cluster, a user's rules may take at most 1 MB. Use fewer patterns",
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Gives the default user this password and no other; `None`: it needs none.
@@ -214,10 +217,15 @@ impl Access {
     /// Replaces all users with those of the file.
     pub(crate) fn load(&self) -> Result<(), CommandError> {
         let users = self.users_of_file()?;
-        let Ok(()) = self.change::<Infallible>(|old| {
-            *old = users;
-            Ok(())
-        });
+        self.change(|old| {
+            // A user who stays the same is not sent to other nodes.
+            let is_kept =
+                |user: &User| (old.get(user.name())).is_some_and(|one| one.line() == user.line());
+            let mut changed = users.iter().filter(|user| !is_kept(user));
+            changed.try_for_each(|user| self.require_shareable(user))?;
+            *old = users.clone();
+            Ok::<_, CommandError>(())
+        })?;
         self.save_seen_file();
         Ok(())
     }
