@@ -1,5 +1,6 @@
 """Many connections at once, and the limit on them."""
 
+import http.client
 import socket
 import sys
 import time
@@ -153,6 +154,21 @@ def timeout_spares_slow_readers(context):
                 raise CheckFailed("an idle client was kept")
             except (Closed, ConnectionError):
                 pass
+
+
+@check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")
+def timeout_closes_idle_http(context):
+    """But neither a client that keeps asking, nor one that waits for a guarded value."""
+    with context.serve(timeout=1) as server, Connection(server.port) as link:
+        idle, busy, waiting = (http.client.HTTPConnection("127.0.0.1", server.http_port, timeout=10) for _ in range(3))
+        link.call("GUARD", "page", "LOCK", 60_000)
+        waiting.request("GET", "/page?wait=3", headers={"Cache-Control": "stale-while-revalidate=60"})
+        for client in [idle] + [busy] * 10:
+            client.request("GET", "/-/healthz")
+            client.getresponse().read()
+            time.sleep(0.25)
+        require(waiting.getresponse().status == 503, "the wait was cut short")
+        require(idle.sock.recv(1) == b"", "an idle client was kept")
 
 
 @check(timeout=40, shards=(1, 2))

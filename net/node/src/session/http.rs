@@ -143,6 +143,7 @@ impl HttpSession {
             Ok(()) => self.decode(input, &mut consumed, context),
         };
         self.decoder.release();
+        (self.client.registration).mark_active(context.dispatcher.now(), None);
         self.unproven_since.take_if(|_| self.decoder.is_proven());
         Served { consumed, stop }
     }

@@ -231,18 +231,18 @@ impl Session {
 
     /// The client has read something.
     pub(crate) fn mark_active(&self, now: Now) {
-        self.registration()
-            .inspect(|entry| entry.mark_active(now, None));
+        self.client()
+            .inspect(|client| client.registration.mark_active(now, None));
     }
 
-    /// When a listed client last sent or read something. `None` for a subscriber, a monitor, a backup or a blocked client, which
+    /// When a client last sent or read something. `None` for a subscriber, a monitor, a backup or a blocked client, which
     /// wait for others.
     pub(crate) fn last_active(&self) -> Option<Time> {
         let Client {
             state,
             registration,
             ..
-        } = self.listed()?;
+        } = self.client()?;
         let waits = state.is_subscriber()
             || state.is_monitor
             || registration.is_blocked()
