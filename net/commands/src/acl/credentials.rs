@@ -70,15 +70,17 @@ fn user<'u>(header: &[u8], users: &'u Users) -> Option<&'u Arc<User>> {
     let space = header.iter().position(|&byte| byte == b' ')?;
     let (scheme, credentials) = (&header[..space], header[space..].trim_ascii());
     let default = users.default_user();
-    if scheme.eq_ignore_ascii_case(b"bearer") {
-        return match split(credentials).filter(|(name, _)| users.get(name).is_some()) {
-            Some((name, password)) => users.authenticate(name, password),
-            None => Some(default).filter(|user| user.accepts(credentials)),
-        };
-    }
     // Where no users are configured, some clients send credentials all the same.
     if default.is_open() && users.iter().len() == 1 {
         return Some(default);
+    }
+    if scheme.eq_ignore_ascii_case(b"bearer") {
+        // The colon may belong to the default user's password, if it has one.
+        let names_user = |(name, _): &(&[u8], _)| users.get(name).is_some() || default.is_open();
+        return match split(credentials).filter(names_user) {
+            Some((name, password)) => users.authenticate(name, password),
+            None => Some(default).filter(|user| user.accepts(credentials)),
+        };
     }
     let is_basic = scheme.eq_ignore_ascii_case(b"basic");
     let pair = STANDARD.decode(credentials).ok().filter(|_| is_basic)?;
@@ -183,6 +185,7 @@ mod tests {
             ("Basic bm9ib2R5Om9wZW4=", ""), // nobody:open
             ("Digest something", ""),
             ("Bearer something", "default"),
+            ("Bearer nobody:open", ""),
             ("Basic b3RoZXI6b3Blbg==", "other"), // other:open
             ("Basic b3RoZXI6bm8=", ""),          // other:no
         ] {
