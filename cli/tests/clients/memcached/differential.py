@@ -113,11 +113,12 @@ class Commands:
         """Errors, and commands that leave nothing behind."""
         number, delta = self.pick(0, 9, 2**63, 2**64 - 1), self.pick(0, 1, 10, 2**64 - 1)
         extreme = b"set x 0 0 %d\r\n%d\r\n%s x %d\r\ndelete x\r\n" % (len(str(number)), number, self.pick(b"incr", b"decr"), delta)
+        padded = b"set x 0 0 20002\r\n5 %s\r\nincr x 1\r\ndelete x\r\n" % (b"x" * 20_000)
         first_read = b"ms x 1\r\nx\r\nmg x h u\r\nmg x h\r\nmg x h\r\nmd x\r\n"
         # As with marks, memcached loses this time to live if it has yet to send the value.
         touch = b"ms x 1\r\n1\r\nma x T%d t v\r\nmg x t\r\nmd x\r\n" % self.ttl()
         flush = [b"flush_all\r\n", b"flush_all 0 noreply\r\n"] * (not self.random.randrange(5))
-        return [self.pick(extreme, extreme, first_read, touch, *flush, *[self.pick(*MALFORMED) + b"\r\n"] * 8)] * 2
+        return [self.pick(extreme, padded, first_read, touch, *flush, *[self.pick(*MALFORMED) + b"\r\n"] * 8)] * 2
 
     def binary(self, key):
         extends = [] if key.startswith(b"count") else [0x0E, 0x0F, 0x19, 0x1A]

@@ -20,6 +20,8 @@ const CHANGED: Keys = Keys::first(&["RW", "access", "update"]);
 const STORED: Keys = Keys::first(&["OW", "update"]);
 /// A longer value is not copied twice.
 const SHORT_BYTES_MAX: usize = 1_024;
+/// memcached looks for no number in a longer value.
+const COUNTER_BYTES_MAX: usize = 512 << 10;
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -627,9 +629,12 @@ fn increment(call: &mut Call<'_>) -> Replied {
     let differs = request
         .version
         .is_some_and(|version| version != 0 && found.version() != Some(version));
-    let present = entry
-        .peek_any()
-        .and_then(|value| counter_in(value.as_slice()?));
+    let present = (entry.peek_any())
+        .filter(|value| value.len() <= COUNTER_BYTES_MAX)
+        .and_then(|value| match value.as_slice() {
+            Some(bytes) => counter_in(bytes),
+            None => counter_in(&value.to_vec()),
+        });
     let (outcome, number, expiry, old) = match (found, present, request.create_ttl) {
         (Found::Nothing, _, Some(ttl)) => {
             (Outcome::Created, request.initial, expiry_of(ttl, now), None)
