@@ -502,10 +502,10 @@ impl Consumer for Waiters {
         match *change {
             // The readers of a group must not wake each other.
             Change::Key(
-                _,
+                key,
                 Cause::Bookkeeping | Cause::Command(Some(KeyEvent::XGroupCreateConsumer)),
                 _,
-            ) => {}
+            ) if kind_of(key, cache, now) == Some(CollectionType::Stream) => {}
             Change::Key(key, Cause::Annotation, _) if kind_of(key, cache, now).is_some() => {}
             Change::Key(key, ..) => self.tell(key, cache, now),
             Change::Flush(_) | Change::Swap(_) => self.tell_all(cache, now),

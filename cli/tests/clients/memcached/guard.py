@@ -95,6 +95,7 @@ def stale_values_and_dead_callers(context):
             status, headers, body = ask(server, "GET", "page", headers={"Cache-Control": "stale-while-revalidate=60"}, query=query)
             return status, headers["Guard"], body * (status == 200)
 
+        equal(ask(server, "HEAD", "page", headers={"Cache-Control": "stale-while-revalidate=60"}, query="?lock=60")[0], 404, "HEAD")
         equal([guard("LOCK", 60_000), guard("WAIT", 20), over_http("?wait=0.02")[0], resp.call("EXISTS", "page")],
               [(b"compute", None), None, 503, 0], "a miss")
         with concurrent.futures.ThreadPoolExecutor() as pool:
@@ -134,3 +135,7 @@ def other_commands_meet_the_lock(context):
         resp.call("SET", "new", "value")
         resp.call("RENAME", "new", "renamed")
         equal([waiter.reply()[-1], resp.call("LPUSH", "page", "a"), resp.call("TYPE", "page")], [b"value", 1, b"list"], "writes")
+        resp.call("GUARD", "moved", "LOCK", 60_000)
+        waiter.send(b"GUARD moved WAIT 60000\r\n")
+        wait_until(lambda: b"blocked_clients:1" in resp.call("INFO", "clients"), 10, "it waits")
+        equal([resp.call("SADD", "set", "a"), resp.call("SMOVE", "set", "moved", "a"), waiter.frame()[:10]], [1, 1, b"-WRONGTYPE"], "SMOVE")

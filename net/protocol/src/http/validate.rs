@@ -44,6 +44,8 @@ pub(super) fn validate<'a>(
     };
     if matches!(route, Route::Key(_)) && head.method != Method::Other {
         options.read(head.method, &head.options, query)?;
+        // Its client will compute no value, so it must not take the guard's lock.
+        options.grace_ms.take_if(|_| head.head_only);
     }
     authorize(&route, (head, options), config, gate, decoded_key)?;
     if matches!(
