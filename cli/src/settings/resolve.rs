@@ -65,13 +65,8 @@ impl Settings {
             named: _,
         } = settings.tunable()?;
         let (value_size, databases) = (settings.value_size()?, settings.databases()?);
-        let http_port = settings
-            .http_port
-            .unwrap_or(if settings.no_tcp == Some(true) {
-                0
-            } else {
-                HTTP_PORT
-            });
+        let has_tcp = settings.no_tcp != Some(true);
+        let http_port = (settings.http_port).unwrap_or(if has_tcp { HTTP_PORT } else { 0 });
         settings.check_no_tcp()?;
         let memory_bytes_max = settings.memory_bytes_max(&granted, shards)?;
         let client_buffer = settings.client_output_buffer_limit;
@@ -80,7 +75,7 @@ impl Settings {
         let config = Config {
             bind: settings.bind(),
             port: settings.resp_port(),
-            has_tcp: settings.no_tcp != Some(true),
+            has_tcp,
             sentinel_port: settings.sentinel_port.filter(|&port| port != 0),
             sentinel_names: (settings.sentinel_names.clone())
                 .unwrap_or_else(|| vec![SENTINEL_NAME.to_owned()]),

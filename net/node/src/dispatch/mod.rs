@@ -86,7 +86,6 @@ use crate::host::{ConnectionId, Host};
 use crate::hot::copies::Copies;
 use crate::process::Process;
 use crate::process::core_handle::CoreHandle;
-use crate::request::jobs::catch_up::CaughtUp;
 use crate::script::CoreScripts;
 use crate::shards::contenders::Contenders;
 use crate::shards::latches::{Signal, Taker};
@@ -189,7 +188,10 @@ pub(crate) struct Dispatcher<'n> {
     own_waiter: Arc<Waiter>,
     /// The number of the last part that a job of this core has sent.
     parts_count: usize,
-    pub(crate) caught_up: CaughtUp,
+    /// Until then it need not ask for the cluster's records again: without a stall, their changes are sent here.
+    pub(crate) caught_up_until: fulmar_cluster::Time,
+    /// In this epoch a command has waited in vain for the node to become a member.
+    pub(crate) not_joined_in: Option<fulmar_cluster::Epoch>,
     pub(crate) long_commands: LongCommands<'n>,
     /// The other nodes, if this one belongs to a cluster.
     nodes: Option<Box<RemoteNodes<'n>>>,
@@ -248,7 +250,8 @@ impl<'n> Dispatcher<'n> {
             waits: waits::Waits::default(),
             own_waiter: waits::waiter_of(process, index, ConnectionId::NOBODY, 0),
             parts_count: 0,
-            caught_up: CaughtUp::default(),
+            caught_up_until: fulmar_cluster::Time(0),
+            not_joined_in: None,
             long_commands: LongCommands::default(),
             nodes: process.cluster.as_ref().map(|shared| {
                 let value_bytes_max = config.value_bytes_max;

@@ -3,8 +3,8 @@
 //! The latest edit wins at all nodes. So a node that has just started or stalled would replace the changes that it has
 //! missed, and could bring back a revoked password. A node that reaches nobody goes on with what it knows.
 
+use fulmar_cluster::Time;
 use fulmar_cluster::coordinator::timing::PAUSE_MS;
-use fulmar_cluster::{Epoch, Time};
 use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_protocol::resp::{Token, next_token};
 
@@ -14,6 +14,7 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::fanout::Broadcast;
 use crate::dispatch::halt::{Attempt, Event};
 use crate::forward::forwards::Reply;
+use crate::forward::patience::LAST_CHANCE_MS;
 use crate::request::{Client, Context, Job, Request};
 use crate::wire::form::ReplyForm;
 use crate::wire::pending::Pending;
@@ -30,17 +31,8 @@ const EDITS: [CommandId; 9] = [
     CommandId::named("function|flush"),
 ];
 const CONFIG_SET: CommandId = CommandId::named("config|set");
-/// How long a command waits for its node to become a member.
-const JOIN_MS_MAX: u64 = 2_000;
-
-/// How a core's earlier attempts have ended.
-#[derive(Default)]
-pub(crate) struct CaughtUp {
-    /// Too early for a stall, so later changes are still sent here.
-    holds_until: Time,
-    /// In this epoch a command has waited in vain for the node to become a member.
-    gave_up_in: Option<Epoch>,
-}
+/// How long a command waits for its node to become a member, and for the answers. That counts as a wait for the cluster.
+const WAIT_MS_MAX: u64 = 2_000;
 
 struct CatchUp {
     spec: &'static CommandSpec,
@@ -60,13 +52,14 @@ impl Client {
     ) -> bool {
         let (spec, args, now) = (request.spec, request.argv.args, context.now());
         let is_needed = context.dispatcher.nodes().is_some()
-            && now >= context.dispatcher.caught_up.holds_until
+            && now >= context.dispatcher.caught_up_until
             && (EDITS.contains(&spec.id) || spec.id == CONFIG_SET && sets_password(&args[2..]));
         if is_needed {
             let job = CatchUp {
                 spec,
                 args: Pending::of(args),
-                deadline: now.plus_ms(JOIN_MS_MAX),
+                deadline: (context.waits_since().plus_ms(WAIT_MS_MAX))
+                    .max(now.plus_ms(LAST_CHANCE_MS)),
                 asked: None,
                 answers: Vec::new(),
             };
@@ -85,7 +78,7 @@ fn is_joining(dispatcher: &Dispatcher<'_>) -> bool {
     let process = dispatcher.process();
     (process.cluster.as_ref()).is_some_and(|shared| !shared.serving().executes(false))
         && !process.is_draining()
-        && dispatcher.caught_up.gave_up_in != Some(dispatcher.epoch())
+        && dispatcher.not_joined_in != Some(dispatcher.epoch())
 }
 
 impl Job for CatchUp {
@@ -95,11 +88,12 @@ impl Job for CatchUp {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
+        let has_time = context.now() < self.deadline;
         if self.asked.is_none() && is_joining(context.dispatcher) {
-            if context.now() < self.deadline {
-                return Err(Event::Tick.into());
+            if has_time {
+                return Err(Event::Cluster.into());
             }
-            context.dispatcher.caught_up.gave_up_in = Some(context.dispatcher.epoch());
+            context.dispatcher.not_joined_in = Some(context.dispatcher.epoch());
         }
         let asked = (self.asked).get_or_insert_with(|| news::ask_for_records(context));
         for answer in self.answers.drain(..) {
@@ -107,10 +101,10 @@ impl Job for CatchUp {
                 news::take_records(text, context);
             }
         }
-        if !asked.is_complete() {
-            return Err(Event::Reply.into());
+        if has_time && !asked.is_complete() {
+            return Err(Event::Cluster.into());
         }
-        context.dispatcher.caught_up.holds_until = context.now().plus_ms(PAUSE_MS);
+        context.dispatcher.caught_up_until = context.now().plus_ms(PAUSE_MS);
         // The client may just have lost its rights.
         client.state.is_closing |= !client.renew(context.dispatcher);
         if !client.state.is_closing {

@@ -3,7 +3,7 @@
 pub(crate) mod acks;
 pub(crate) mod backup;
 pub(crate) mod blocking;
-pub(crate) mod catch_up;
+mod catch_up;
 pub(crate) mod delmatch;
 mod gather;
 pub(crate) mod key_dump;
