@@ -333,6 +333,46 @@ def unread_replies_to_writes_do_not_add_up(context):
             wait_until(lambda link=plain, command=command: link.call(*command) == value, 15, "room for the reply")
 
 
+def flood(context, clients_count, depth, short_pops_count):
+    """Clients pipeline long pops through a full node, and read late. Returns how many were refused."""
+    element = bytes(1_000_000)
+    with Cluster(context, 2, max_memory="128MiB", replicas=0, eviction="noeviction") as cluster, contextlib.ExitStack() as stack:
+        owner = cluster.owner_of("jobs")
+        (other,) = set(cluster.nodes) - {owner}
+        direct, plain, *links = (stack.enter_context(node.connect(30)) for node in (owner, other, *[other] * clients_count))
+        direct.ok("CONFIG", "SET", "maxmemory", "1gb")
+        tag = cluster.key_of(other)
+        pipeline(plain, [("SET", f"{{{tag}}}{number}", bytes(100_000)) for number in range(1_400)])
+        for _ in range(clients_count * depth):
+            direct.ok("RPUSH", "jobs", element)
+        for link in links * short_pops_count:
+            link.call("LPOP", "{jobs}none")
+        for link in links:
+            link.send(encode("LPOP", "jobs") * depth)
+        time.sleep(1.5)
+        excess_mib = (int(other.info("memory")["used_memory"]) >> 20) - 128
+        context.note(f"{excess_mib} MiB above the limit")
+        require(excess_mib < 60, f"{excess_mib} MiB above the limit")
+        direct.ok("RPUSH", "{jobs}short", bytes(100_000))
+        require(plain.call("EVAL", "return redis.call('LPOP', KEYS[1])", 1, "{jobs}short") == bytes(100_000), "another client was refused")
+        replies = [link.frame() for link in links for _ in range(depth)]
+        refused = [reply for reply in replies if len(reply) < len(element)]
+        require(all(reply.startswith(b"-OOM") for reply in refused), f"{set(refused)}")
+        require(direct.call("LLEN", "jobs") == len(refused), "a job was lost")
+        return len(refused)
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_pipeline_of_long_pops_waits_for_its_reader(context):
+    require(flood(context, 1, 200, short_pops_count=0) == 0, "pops were refused")
+
+
+@check(timeout=90, shards=(1, 2), only="fulmar", alone=True)
+def long_pops_that_were_sent_already_are_refused(context):
+    """After short replies, whole pipelines are at the primary before the first long reply is known."""
+    require(flood(context, 3, 128, short_pops_count=20) > 0, "no pop was refused")
+
+
 if __name__ == "__main__":
     import run
     sys.exit(run.main(module="cluster_memory"))

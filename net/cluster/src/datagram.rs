@@ -39,6 +39,8 @@ pub enum DatagramKind {
     SavedRanges,
     /// The receiver is to take over from the sole primary of this term.
     Failover,
+    /// The node with this id and incarnation has no room for the replies that it has announced room for until this time.
+    Revocation,
 }
 
 /// A datagram that is undamaged and comes from a node with the secret.
@@ -77,6 +79,7 @@ impl DatagramKind {
             Self::Absence => 6,
             Self::SavedRanges => 7,
             Self::Failover => 8,
+            Self::Revocation => 9,
         }
     }
 
@@ -90,6 +93,7 @@ impl DatagramKind {
             6 => Some(Self::Absence),
             7 => Some(Self::SavedRanges),
             8 => Some(Self::Failover),
+            9 => Some(Self::Revocation),
             _ => None,
         }
     }

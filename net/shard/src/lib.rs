@@ -74,7 +74,7 @@ pub use locks::{KeyLock, Resumption};
 pub use memcached_counts::{MemcachedCounter, MemcachedCounts};
 pub use memory::{
     Account, Balancer, Budget, Buffer, Charge, Claim, ClientCharge, Denial, Engines, Held, Input,
-    OVERDRAFT_BYTES_MAX, Purpose, Shortage, Transit, UNASKED_BYTES_MAX, Writes,
+    OVERDRAFT_BYTES_MAX, Purpose, SHORT_REPLY_BYTES, Shortage, Transit, UNASKED_BYTES_MAX, Writes,
     share_reserve_bytes,
 };
 pub use now::Now;

@@ -38,7 +38,7 @@ impl FormatLevel {
     pub const HOLDS: Self = Self::MERGES;
     /// Nodes take the steps of a backup, and `SENTINEL FAILOVER` from each other.
     pub const BACKUPS: Self = Self::MERGES;
-    /// A forwarded pop is sent again if its reply needs more room than was offered.
+    /// A forwarded pop is sent again if its reply needs more room than was offered, and room can be revoked.
     pub const REPLY_OFFERS: Self = Self::MERGES;
     /// Heartbeats vouch for members in a small cluster. Earlier releases would take that for hearing them.
     pub const VOUCHING: Self = Self::MERGES;

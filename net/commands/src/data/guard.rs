@@ -28,6 +28,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("guard", -2), Group::String, Flags::BLOCKING.and(FAST), Repeat::Always, Keys::first(&["RW", "access", "update"]), guard)
         .syntax("key ([GRACE milliseconds] [LOCK milliseconds] [WAIT timeout-ms]|RENEW milliseconds)")
         .blocks(blocking)
+        .replies_with_data()
         .ruled_like("getex")
         .docs("7.4.0", "O(1)", "Get a key's value, or a stale one, or be the one caller that is told to compute it"),
 ];

@@ -31,6 +31,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("7.4.0", "O(1)", "Execute a read of a memcached client"),
     write((Access::Touch.name(), 4), Group::String, FAST, Repeat::Never, CHANGED, |call| get(call, Access::Touch))
         .syntax("key verb options")
+        .replies_with_data()
         .ruled_like("getex")
         .docs("7.4.0", "O(1)", "Execute a read of a memcached client that changes a time to live"),
     write((Access::Set.name(), 5), Group::String, STORES, Repeat::If(is_plain_set), STORED, store)

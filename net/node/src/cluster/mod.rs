@@ -4,6 +4,7 @@ pub(crate) mod board;
 mod busy;
 pub(crate) mod map;
 pub(crate) mod operator_requests;
+pub(crate) mod revocations;
 pub(crate) mod route;
 pub(crate) mod seeds;
 pub(crate) mod serving;

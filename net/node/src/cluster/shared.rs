@@ -13,6 +13,7 @@ use super::board::Board;
 use super::busy::BusyNodes;
 use super::map::endpoint::MemberView;
 use super::operator_requests::Admin;
+use super::revocations::Revocations;
 use super::seeds::Seeds;
 use super::serving::{Serving, ServingLease};
 use super::view::Views;
@@ -51,6 +52,7 @@ pub(crate) struct Shared {
     pub(crate) busy: BusyNodes,
     /// Those of them that have too much work. The others only wait for their replicas, and answer as replicas in time.
     pub(crate) overloaded: BusyNodes,
+    pub(crate) revocations: Revocations,
     /// When replication last had much to do on some core.
     pub(crate) replicating_at: Counter,
     /// Until this time some core counts as cut off from a replica.
@@ -108,6 +110,7 @@ impl Shared {
             views: Arc::default(),
             admin: Admin::default(),
             board: Board::default(),
+            revocations: Revocations::default(),
             busy: BusyNodes::default(),
             overloaded: BusyNodes::default(),
             replicating_at: Counter::default(),

@@ -3,6 +3,8 @@
 use super::{Connection, Progress};
 use crate::dispatch::Dispatcher;
 use crate::forward::forwards::{Failure, Reply};
+use crate::process::Process;
+use crate::session::Session;
 use crate::wire::form::{ReplyForm, with_sink};
 use crate::wire::output::ReplyId;
 use crate::wire::replies::Replies;
@@ -10,6 +12,17 @@ use crate::wire::segment::{Segment, Shared};
 use crate::wire::translate::{LONG_REPLY_BYTES, translate};
 
 impl Connection {
+    /// Whether a command that has left this connection may be executed now. As in the link itself, another node's write waits
+    /// until earlier replies are sent, and follows a revocation.
+    pub(crate) fn may_reply(&self, form: &mut ReplyForm, process: &Process) -> bool {
+        let (Session::InboundNode(session), ReplyForm::Node { room, .. }) = (&self.session, form)
+        else {
+            return true;
+        };
+        room.follow(|| session.revoked_at(process));
+        !room.is_revocable() || !self.output.is_full()
+    }
+
     /// Fills in a reply from another node, or its error.
     pub(crate) fn fill_from_node(
         &mut self,
@@ -18,6 +31,7 @@ impl Connection {
         reply: Result<Vec<u8>, Failure>,
         dispatcher: &mut Dispatcher<'_>,
     ) -> Progress {
+        self.note_forwarded_reply(reply.as_ref().map_or(0, Vec::len));
         let mut replies = Replies::default();
         match reply {
             Ok(bytes) => translate(bytes, form, &mut replies, &dispatcher.process().budget),
@@ -27,6 +41,13 @@ impl Connection {
             dispatcher.count_error(&replies.bytes);
         }
         self.fill(reply_id, replies, dispatcher)
+    }
+
+    #[inline]
+    pub(crate) fn note_forwarded_reply(&mut self, bytes: usize) {
+        if let Some(client) = self.session.client_mut() {
+            client.reply_window.note_reply(bytes);
+        }
     }
 
     /// Fills in a pending reply. A long one is not copied.

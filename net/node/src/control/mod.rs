@@ -19,6 +19,7 @@ mod publish;
 mod readiness;
 pub(crate) mod remembered;
 mod restart;
+mod revocations;
 mod sentinel;
 pub(crate) mod state;
 mod step_down;
@@ -133,6 +134,7 @@ pub(crate) struct Control<'n> {
     has_learners: bool,
     /// When a core noticed that the machine had slept; set until a quorum has answered since.
     woken_at: Option<Time>,
+    announced_revocation: Option<Time>,
 }
 
 /// The parts from which control is made.
@@ -185,6 +187,7 @@ impl<'n> Control<'n> {
             left_at: None,
             has_learners: false,
             woken_at: None,
+            announced_revocation: None,
         }
     }
 
@@ -237,6 +240,11 @@ impl<'n> Control<'n> {
             {
                 self.handle_saved_ranges(datagram.payload, now);
             }
+            Ok(datagram)
+                if datagram.kind == DatagramKind::Revocation && datagram.cluster == cluster =>
+            {
+                self.handle_revocation(datagram.payload, now);
+            }
             // The membership counts damaged, forged and foreign datagrams.
             _ if self.discovery.has_address() => {
                 self.discovery.membership.handle_datagram(bytes, now);
@@ -280,6 +288,7 @@ impl<'n> Control<'n> {
     /// Does all work that is due.
     pub(crate) fn turn(&mut self, now: Time, dispatcher: &mut Dispatcher<'n>) -> Wanted {
         self.watch_master(dispatcher);
+        self.announce_revocation();
         self.has_input |= self.shared.board.has_reports.swap(false, Ordering::Acquire);
         if !self.has_input && now < self.check_at && !self.shared.has_messages() {
             return Wanted::default();

@@ -25,9 +25,10 @@ impl<B: Backend> Core<'_, B> {
             return;
         };
         nodes.detect_stalls(|id| self.connections.get_mut(id)?.delivery());
+        let has_revoked = nodes.take_has_revoked();
         self.drive_nodes();
         self.drive_acks();
-        if self.dispatcher.replicate() && self.process.control.notify() {
+        if (self.dispatcher.replicate() || has_revoked) && self.process.control.notify() {
             self.doorbells.push(self.process.config.shards.into());
         }
         if !self.dispatcher.held_replies.is_empty() {

@@ -36,6 +36,7 @@ impl<B: Backend> Core<'_, B> {
             control.watch_cores(now);
             control.announce_absence(now);
             control.announce_saved_ranges(now);
+            control.tick_revocations(now);
         }
         self.dispatcher.memory.tick();
         self.tick_nodes();

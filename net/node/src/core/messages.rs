@@ -77,7 +77,11 @@ impl<B: Backend> Core<'_, B> {
 
     fn execute_some_returned(&mut self) {
         self.dispatcher.begin_slice();
-        for settled in self.dispatcher.execute_returned() {
+        let may_reply = |id, form: &mut _| {
+            let link = self.connections.get_mut(id);
+            link.is_none_or(|link| link.may_reply(form, self.process))
+        };
+        for settled in self.dispatcher.execute_returned(may_reply) {
             match settled {
                 Settled::Replied(held) if held.writes.is_empty() => {
                     self.fill_returned(held.destination, held.reply);

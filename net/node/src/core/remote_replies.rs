@@ -20,6 +20,7 @@ impl<B: Backend> Core<'_, B> {
             if let Some(connection) = self.connections.get_mut(id) {
                 connection.output.lend(&mut self.pool);
                 for (reply_id, reply) in replies {
+                    connection.note_forwarded_reply(reply.len());
                     // It fails only if the command has been given up.
                     let _ = connection.output.fill(reply_id, reply, Vec::new());
                 }

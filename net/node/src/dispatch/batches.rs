@@ -25,7 +25,7 @@ use crate::process::Process;
 use crate::shards::message::{Attempt, BATCHES_IN_FLIGHT_MAX, Batch, Message, Request};
 use crate::shards::token::Tokens;
 use crate::wire::form::ReplyForm;
-use crate::wire::output::Output;
+use crate::wire::output::{OUTPUT_BYTES_MAX, Output};
 use crate::wire::replies::Replies;
 
 /// With this many commands in batches, they are executed before the end of the turn.
@@ -316,6 +316,10 @@ impl<'n> Dispatcher<'n> {
         let goes_on = batch.execute(count_max, |request, args, replies| {
             if self.is_slice_over() {
                 return Attempt::Paused;
+            }
+            // Only the link's core knows whether the other node takes its replies.
+            if replies.len() >= OUTPUT_BYTES_MAX && request.form.has_revocable_room() {
+                return Attempt::WaitsForReader;
             }
             let attempt = self.execute_one(request, args, home, tokens, replies);
             if self.nodes.is_some()

@@ -113,8 +113,11 @@ impl<'n> Dispatcher<'n> {
         self.returned.reply_bytes >= BATCH_BYTES_MAX
     }
 
-    /// Executes those that need not wait.
-    pub(crate) fn execute_returned(&mut self) -> Vec<Settled> {
+    /// Executes those that need not wait. `may_reply` is asked for each, and may shrink the room for its reply.
+    pub(crate) fn execute_returned(
+        &mut self,
+        mut may_reply: impl FnMut(ConnectionId, &mut ReplyForm) -> bool,
+    ) -> Vec<Settled> {
         let (mut commands, mut settled) = (std::mem::take(&mut self.returned.commands), Vec::new());
         (self.returned.need_turn, self.returned.reply_bytes) = (false, 0);
         commands.retain(|_, queue| {
@@ -124,6 +127,7 @@ impl<'n> Dispatcher<'n> {
             {
                 if (index == 0 || !waiting.intersects(&command.ranges()))
                     && !self.contenders.is_waiting(command.contender)
+                    && may_reply(command.request.connection, &mut command.request.form)
                     && self.attempt_returned(command, &mut settled)
                 {
                     self.contenders.leave(command.contender);
@@ -188,7 +192,7 @@ impl<'n> Dispatcher<'n> {
             self.returned.need_turn |= self.is_slice_over();
             return false;
         };
-        self.returned.reply_bytes += reply.bytes.len();
+        self.returned.reply_bytes += reply.len();
         match attempt {
             Attempt::Done => settled.push(Settled::Replied(HeldReply {
                 destination: command.destination(),
@@ -208,7 +212,10 @@ impl<'n> Dispatcher<'n> {
                 );
                 return false;
             }
-            Attempt::Paused | Attempt::WaitsForKey | Attempt::WaitsForDisk => {
+            Attempt::Paused
+            | Attempt::WaitsForKey
+            | Attempt::WaitsForDisk
+            | Attempt::WaitsForReader => {
                 self.contenders.renew(&mut command.contender);
                 return false;
             }

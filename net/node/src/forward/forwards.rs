@@ -151,6 +151,10 @@ pub(crate) struct Forward {
     /// It is a pop whose client waits for it, so it can be sent again with more room for its reply.
     pub(crate) may_get_offer: bool,
     pub(crate) reply_need: Option<Box<ReplyNeed>>,
+    /// Its client has yet to get earlier replies.
+    pub(crate) is_behind_replies: bool,
+    /// Its reply may be longer than it would be after a revocation.
+    pub(super) has_revocable_room: bool,
     /// The user whose rights limit the commands of its scripts; `None`: they are not limited.
     pub(crate) user: Option<Arc<User>>,
     /// It is never sent: if another node gets its keys, its client is redirected.
@@ -293,6 +297,8 @@ impl Forward {
             is_untouched: false,
             may_get_offer: false,
             reply_need: None,
+            is_behind_replies: false,
+            has_revocable_room: false,
             user: None,
             redirection: None,
             write_id: None,
@@ -342,18 +348,9 @@ impl Forward {
             .is_some_and(|id| id == CommandId::EXEC || id.spec().is_write())
     }
 
-    /// Whether its owner must know how long a reply fits here, since the reply can't be refused once it is made.
-    #[inline]
-    pub(crate) fn needs_reply_room(&self, args: &[&[u8]], budget: &Budget) -> bool {
-        let Some(spec) = self.id.map(CommandId::spec) else {
-            return false;
-        };
-        // One string evicts like a write.
-        self.may_write()
-            && spec.returns_data(args)
-            && (spec.group != Group::String
-                || budget.needs_claims()
-                || budget.has_many_unread_replies())
+    /// When its last attempt was sent, if it is a write.
+    pub(super) fn sent_at(&self) -> Time {
+        self.sent_at
     }
 
     /// Whether its owner may ask for more room. After a lost attempt it could not be told that nothing was removed.
@@ -382,9 +379,9 @@ impl Forward {
         }
     }
 
-    /// Whether its reply may wait in the link for memory. A node that has left would not keep it.
+    /// Whether the reply to this write may wait in the link for memory. A node that has left would not keep it.
     pub(crate) fn may_pause_link(&self, now: Time) -> bool {
-        self.may_write() && self.answer_by.is_none() && now.ms_since(self.sent_at) < PAUSED_MS_MAX
+        self.answer_by.is_none() && now.ms_since(self.sent_at) < PAUSED_MS_MAX
     }
 
     /// Its node was lost, so no reply is expected any more.

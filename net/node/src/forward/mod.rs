@@ -6,6 +6,7 @@
 //! node_request.rs       what nodes ask of each other
 //! patience.rs           how long a client may still wait
 //! reply_need.rs         the memory for a pop's long reply
+//! reply_window.rs       how many writes of a client may await long replies
 //! gather.rs             commands that several nodes execute in parts
 //! transaction_codec.rs  a transaction as one command
 //! ```
@@ -18,5 +19,6 @@ pub(crate) mod node_request;
 pub(crate) mod patience;
 pub(crate) mod remote_nodes;
 pub(crate) mod reply_need;
+pub(crate) mod reply_window;
 pub(crate) mod short_replies;
 pub(crate) mod transaction_codec;

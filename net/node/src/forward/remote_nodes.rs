@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use fulmar_cluster::{Epoch, FormatLevel, NodeId, ShardIndex, Time};
 use fulmar_protocol::node::{OutOfStep, Part, Purpose, Reply, Status};
-use fulmar_shard::{Budget, Bug, Now};
+use fulmar_shard::{Budget, Bug};
 
 use super::forwards::{
     Destination, FORWARD_MS_MAX, Failure, Filled, Forward, ForwardCounts, Forwards, RequestId,
@@ -25,6 +25,7 @@ use crate::link::relays::Relays;
 use crate::link::replicate::Broken;
 
 mod replication;
+mod reply_room;
 mod sending;
 
 /// The other nodes, as one core sees them.
@@ -45,6 +46,8 @@ pub(crate) struct RemoteNodes<'n> {
     forwards: Forwards,
     /// The nodes whose links were paused since the last tick.
     paused: Vec<NodeId>,
+    /// This core has revoked the node's room for replies, and has yet to wake the control thread.
+    has_revoked: bool,
     patience: Patience,
     now: Time,
     /// The view or a link has changed, so waiting commands may be sent.
@@ -91,6 +94,7 @@ impl<'n> RemoteNodes<'n> {
             relays: Relays::default(),
             forwards: Forwards::new((shard_bytes / 8).clamp(1 << 20, bytes_max), random),
             paused: Vec::new(),
+            has_revoked: false,
             patience: Patience::default(),
             now: Time(0),
             has_changed: false,
@@ -483,25 +487,6 @@ impl<'n> RemoteNodes<'n> {
     /// The command whose client waits for the reply of which this is a part.
     pub(crate) fn awaiting(&mut self, part: &Part<'_>) -> Option<&Forward> {
         self.forwards.sent(RequestId(part.stream))
-    }
-
-    /// Whether the link pauses before this part, until earlier replies have left. `since` is the link's state for that.
-    pub(crate) fn pauses_before(
-        &mut self,
-        part: &Part<'_>,
-        since: &mut Option<fulmar_engine::Time>,
-        now: Now,
-    ) -> bool {
-        if let Some(forward) = self.forwards.sent(RequestId(part.stream))
-            && forward.may_pause_link(self.now)
-            && self.budget.delays_write_reply(since, now.time)
-        {
-            if !self.paused.contains(&forward.node) {
-                self.paused.push(forward.node);
-            }
-            return true;
-        }
-        false
     }
 
     /// There is no memory for that reply.

@@ -29,6 +29,7 @@ use crate::dispatch::held_shards::HeldShards;
 use crate::dispatch::receipts::DueReceipt;
 use crate::forward::gather::SELECT;
 use crate::forward::reply_need::Pipelining;
+use crate::forward::reply_window::ReplyWindow;
 use crate::host::Socket;
 use crate::host::socket::ClientAddress;
 use crate::hot::order::HotOrder;
@@ -125,6 +126,7 @@ pub(crate) struct Client {
     pub(crate) is_last_command: bool,
     /// Whether it is likely to send its next command without waiting for a reply.
     pub(crate) pipelining: Pipelining,
+    pub(crate) reply_window: ReplyWindow,
     /// It has closed its sending side.
     pub(crate) is_input_over: bool,
 }
@@ -206,6 +208,7 @@ impl Client {
             was_long: false,
             is_last_command: false,
             pipelining: Pipelining::No,
+            reply_window: ReplyWindow::default(),
             is_input_over: false,
         }
     }

@@ -19,7 +19,7 @@ use crate::forward::reply_need::ReplyNeed;
 use crate::shards::contenders::Contender;
 use crate::shards::message;
 use crate::wire::form::ReplyForm;
-use crate::wire::output::Output;
+use crate::wire::output::{OUTPUT_BYTES_MAX, Output};
 use crate::wire::pending::Pending;
 use crate::wire::replies::Replies;
 
@@ -54,7 +54,10 @@ impl Client {
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         let (spec, args, mode) = (request.spec, request.argv.args, self.mode());
-        if context.output.pending_count() >= PENDING_REPLIES_MAX {
+        let pending_count = context.output.pending_count();
+        if pending_count >= PENDING_REPLIES_MAX
+            || spec.is_write() && self.holds_back_write(request, context)
+        {
             return Err(Event::Reply.into());
         }
         self.require_room_for_foreign_keys(context.output)?;
@@ -86,7 +89,7 @@ impl Client {
                 .or_else(|_| reserved.reserve(staged_bytes, Purpose::OnlyCopy, context.tokens));
         }
         self.note_foreign_keys(spec, args, false);
-        let is_alone = self.is_last_command && context.output.pending_count() == 0;
+        let is_alone = self.is_last_command && pending_count == 0;
         let may_get_offer =
             self.pipelining.will_wait(is_alone) && ReplyNeed::applies_to(spec, args);
         let reply_id = context.output.reserve();
@@ -127,9 +130,20 @@ impl Client {
         (forward.database, forward.is_untouched) = (self.state.database, self.state.is_no_touch);
         forward.may_read_replica = mode.reads_replicas && !self.is_read_only();
         forward.may_get_offer = may_get_offer;
+        forward.is_behind_replies = pending_count > 0 || context.output.bytes() >= OUTPUT_BYTES_MAX;
         forward.user = self.script_user().filter(|_| spec.scope == Scope::Script);
         nodes.forward(forward);
         Ok(())
+    }
+
+    /// Whether a write waits for the client's earlier replies, since its own might not fit beside them.
+    #[inline]
+    fn holds_back_write(&self, request: &Request<'_, '_>, context: &Context<'_, '_>) -> bool {
+        let pending_count = context.output.pending_count();
+        pending_count > 0
+            && request.spec.returns_data(request.argv.args)
+            && (!self.reply_window.is_open(pending_count)
+                || context.dispatcher.process().budget.lacks_reply_room())
     }
 
     /// The user whose rights limit its scripts at other nodes, if any do.

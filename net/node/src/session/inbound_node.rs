@@ -31,9 +31,10 @@ use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::ConnectionId;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::link::greeting::{AuthenticatedNode, Refusal, Welcome};
+use crate::process::Process;
 use crate::request::{Context, RunningJob};
-use crate::wire::form::ReplyRoom;
 use crate::wire::output::Output;
+use crate::wire::reply_room::ReplyRoom;
 
 /// The most frames handled in a turn.
 const FRAMES_PER_TURN: usize = 256;
@@ -144,6 +145,14 @@ impl InboundNodeSession {
 
     pub(crate) fn is_for_commands(&self) -> bool {
         self.generation.is_some()
+    }
+
+    /// When the other node has last revoked its room for replies, by its clock.
+    pub(crate) fn revoked_at(&self, process: &Process) -> Option<Time> {
+        let Phase::Open(sender) = &self.phase else {
+            return None;
+        };
+        (process.cluster.as_ref()?.revocations).of((sender.node, sender.incarnation))
     }
 
     /// Whether the other node has been silent for too long.
@@ -353,6 +362,17 @@ impl InboundNodeSession {
             }
             (Frame::ReplyOffer { bytes }, Purpose::Forward) => {
                 self.reply_room = ReplyRoom::offered(bytes);
+                None
+            }
+            (
+                Frame::RevocableRoom {
+                    bytes,
+                    least_bytes,
+                    ms,
+                },
+                Purpose::Forward,
+            ) => {
+                self.reply_room = ReplyRoom::revocable(bytes, least_bytes, Time(ms));
                 None
             }
             (Frame::Forward(forward), Purpose::Forward) => self.handle_forward(&forward, context),

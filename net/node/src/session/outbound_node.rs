@@ -34,8 +34,6 @@ pub(crate) struct OutboundNodeSession {
     /// One side has refused the other.
     is_refused: bool,
     transit: Transit,
-    /// Since when too many replies have waited for their clients.
-    paused_since: Option<fulmar_engine::Time>,
     /// Length of the incomplete frame in the input; 0 if there is none.
     pub(crate) needed_bytes: usize,
 }
@@ -51,7 +49,6 @@ impl OutboundNodeSession {
             is_open: false,
             is_refused: false,
             transit: Transit::default(),
-            paused_since: None,
             needed_bytes: 0,
         }
     }
@@ -102,7 +99,7 @@ impl OutboundNodeSession {
                         && let Some(nodes) = context.dispatcher.nodes_mut()
                         && let Some(kind) = nodes.awaiting(part).map(|one| one.kind_of_reply())
                     {
-                        let room = match nodes.pauses_before(part, &mut self.paused_since, now) {
+                        let room = match nodes.pauses_before(part, now) {
                             true => Err(Event::Memory.into()),
                             false => context.make_room(kind, part.bytes.len(), &mut self.transit),
                         };

@@ -102,6 +102,8 @@ pub(crate) enum Attempt {
     WaitsForKey,
     /// It waits for the disk or for the holders of copies,
     WaitsForDisk,
+    /// for another node to read the replies before it,
+    WaitsForReader,
     /// or for a long command. Other clients' commands may pass it.
     WaitsForLock,
     /// It was not executed: it is a long command.
@@ -217,7 +219,10 @@ impl Batch {
                 Attempt::Done => self.replies.bytes.len(),
                 Attempt::NotOwned => NOT_EXECUTED,
                 Attempt::Paused => return false,
-                Attempt::WaitsForDisk | Attempt::WaitsForLock | Attempt::TakesLong => {
+                Attempt::WaitsForDisk
+                | Attempt::WaitsForReader
+                | Attempt::WaitsForLock
+                | Attempt::TakesLong => {
                     self.is_returned = true;
                     return false;
                 }

@@ -9,6 +9,7 @@ use fulmar_shard::Budget;
 use fulmar_shard::ValueSink;
 
 use super::replies::Replies;
+use super::reply_room::ReplyRoom;
 use super::segment::{Body, Coding, Segment, Shared};
 use super::translate::LONG_REPLY_BYTES;
 
@@ -37,7 +38,16 @@ pub(crate) enum ReplyForm {
     },
 }
 
+// Each command in a batch has one.
+const _: () = assert!(size_of::<ReplyForm>() == 16);
+
 impl ReplyForm {
+    /// Whether it is for another node, which may yet find that it has no room for a long reply.
+    #[inline]
+    pub(crate) fn has_revocable_room(self) -> bool {
+        matches!(self, Self::Node { room, .. } if room.is_revocable())
+    }
+
     /// The version of RESP in which a reply is kept before it gets this form.
     pub(crate) fn version(self) -> RespVersion {
         match self {
@@ -81,37 +91,6 @@ impl ReplyForm {
         reply.values_bytes += len;
         node::Encoder::new(&mut reply.bytes).part(request, len as u64, &[], true);
         reply
-    }
-}
-
-/// The longest reply that another node has memory for, in MiB. With the highest bit it is an offer, in quarters of a MiB.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ReplyRoom(u16);
-
-impl ReplyRoom {
-    const OFFER: u16 = 1 << 15;
-    pub(crate) const UNLIMITED: Self = Self(!Self::OFFER);
-
-    pub(crate) fn of(bytes: u64) -> Self {
-        Self(Self::units(bytes, 1 << 20))
-    }
-
-    /// The node would send the command again with more.
-    pub(crate) fn offered(bytes: u64) -> Self {
-        Self(Self::OFFER | Self::units(bytes, 1 << 18))
-    }
-
-    fn units(bytes: u64, unit_bytes: u64) -> u16 {
-        let count = u16::try_from(bytes.div_ceil(unit_bytes)).unwrap_or(u16::MAX);
-        count.min(Self::UNLIMITED.0)
-    }
-
-    pub(super) fn is_offer(self) -> bool {
-        self.0 & Self::OFFER != 0
-    }
-
-    pub(super) fn bytes(self) -> usize {
-        usize::from(self.0 & !Self::OFFER) << if self.is_offer() { 18 } else { 20 }
     }
 }
 

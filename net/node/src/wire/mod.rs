@@ -5,6 +5,7 @@ pub(crate) mod output;
 pub(crate) mod pending;
 pub(crate) mod pool;
 pub(crate) mod replies;
+pub(crate) mod reply_room;
 pub(crate) mod segment;
 mod sinks;
 pub(crate) mod translate;

@@ -15,8 +15,8 @@ use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{LEASED_BYTES_MIN, Leased, ValueSink};
 
-use super::form::ReplyRoom;
 use super::output::OUTPUT_BYTES_MAX;
+use super::reply_room::ReplyRoom;
 use super::segment::{Body, Coding, Segment, Shared};
 
 /// Bytes with long values between them.

@@ -58,6 +58,8 @@ pub enum Page {
 
 /// What an [`Encoder`](super::Encoder) needs to know about the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// Its padding would make the commands of all protocols larger.
+#[repr(Rust, packed(4))]
 pub struct ReplyForm {
     /// The kind of request.
     pub kind: ReplyKind,

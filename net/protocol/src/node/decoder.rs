@@ -110,6 +110,15 @@ pub enum Frame<'a> {
         /// What the sender has memory for now.
         bytes: u64,
     },
+    /// The same as [`ReplyRoom`](Self::ReplyRoom), until the sender revokes it.
+    RevocableRoom {
+        /// What the sender has memory for now.
+        bytes: u64,
+        /// What is left after a revocation.
+        least_bytes: u64,
+        /// When it was sent, by the sender's clock.
+        ms: u64,
+    },
     /// Writes of one core for the copies of its ranges; encoded by `fulmar-cluster`.
     Batch(&'a [u8]),
     /// Messages of a follower's core to its primary's core; encoded by `fulmar-cluster`.
@@ -221,6 +230,16 @@ impl<'a> Frame<'a> {
                 let reason = Goodbye::from_byte(body.byte()?);
                 body.finish()?;
                 Self::Goodbye(reason)
+            }
+            Kind::RevocableRoom => {
+                let [bytes, least_bytes, ms] =
+                    [body.array()?, body.array()?, body.array()?].map(u64::from_le_bytes);
+                body.finish()?;
+                Self::RevocableRoom {
+                    bytes,
+                    least_bytes,
+                    ms,
+                }
             }
             Kind::Ping
             | Kind::Pong

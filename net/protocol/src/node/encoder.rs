@@ -149,6 +149,14 @@ impl<'o> Encoder<'o> {
         self.number(Kind::ReplyOffer, Flags::NONE, bytes);
     }
 
+    /// The same as [`reply_room`](Self::reply_room), but only `least_bytes` once this node revokes what it has announced until `ms`.
+    pub fn revocable_room(&mut self, bytes: u64, least_bytes: u64, ms: u64) {
+        let mut draft = Draft::new(self.out);
+        let body = [bytes, least_bytes, ms].map(u64::to_le_bytes);
+        draft.out.extend_from_slice(body.as_flattened());
+        draft.finish(Kind::RevocableRoom, Flags::NONE, 0);
+    }
+
     fn number(&mut self, kind: Kind, flags: Flags, number: u64) {
         let mut draft = Draft::new(self.out);
         draft.out.extend_from_slice(&number.to_le_bytes());

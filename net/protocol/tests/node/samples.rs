@@ -38,6 +38,7 @@ pub(crate) enum Sample {
     Clock(u64),
     ReplyRoom(u64),
     ReplyOffer(u64),
+    RevocableRoom([u64; 3]),
     Relay(u64),
     Control(Vec<u8>),
     Users(Vec<u8>),
@@ -68,6 +69,9 @@ impl Sample {
             Self::Clock(ms) => encoder.clock(*ms),
             Self::ReplyRoom(bytes) => encoder.reply_room(*bytes),
             Self::ReplyOffer(bytes) => encoder.reply_offer(*bytes),
+            Self::RevocableRoom([bytes, least_bytes, ms]) => {
+                encoder.revocable_room(*bytes, *least_bytes, *ms);
+            }
             Self::Relay(node) => encoder.relay(*node),
             Self::Control(payload) => put(encoder.control(), payload),
             Self::Users(text) => encoder.users(text),
@@ -107,6 +111,11 @@ impl Sample {
             Frame::Clock { ms } => Self::Clock(*ms),
             Frame::ReplyRoom { bytes } => Self::ReplyRoom(*bytes),
             Frame::ReplyOffer { bytes } => Self::ReplyOffer(*bytes),
+            Frame::RevocableRoom {
+                bytes,
+                least_bytes,
+                ms,
+            } => Self::RevocableRoom([*bytes, *least_bytes, *ms]),
             Frame::Relay { node } => Self::Relay(*node),
             Frame::Control(payload) => Self::Control(payload.to_vec()),
             Frame::Users(text) => Self::Users(text.to_vec()),
@@ -298,6 +307,7 @@ fn greeting() -> impl Strategy<Value = Sample> {
         any::<u64>().prop_map(Sample::Clock),
         any::<u64>().prop_map(Sample::ReplyRoom),
         any::<u64>().prop_map(Sample::ReplyOffer),
+        any::<[u64; 3]>().prop_map(Sample::RevocableRoom),
         any::<u64>().prop_map(Sample::Relay),
         vec(any::<u8>(), 0..200).prop_map(Sample::Control),
         vec(any::<u8>(), 0..200).prop_map(Sample::Users),

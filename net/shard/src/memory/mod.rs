@@ -39,7 +39,8 @@ use self::clients::ClientBytes;
 pub use self::clients::ClientCharge;
 pub(crate) use self::held_changes::HeldChanges;
 pub use self::policy::{
-    Denial, Input, OVERDRAFT_BYTES_MAX, Purpose, UNASKED_BYTES_MAX, Writes, share_reserve_bytes,
+    Denial, Input, OVERDRAFT_BYTES_MAX, Purpose, SHORT_REPLY_BYTES, UNASKED_BYTES_MAX, Writes,
+    share_reserve_bytes,
 };
 pub(crate) use self::room::limit_of;
 pub use self::room::{Engines, Held, Shortage};
@@ -68,6 +69,8 @@ pub struct Budget {
     clients: Mutex<ClientBytes>,
     /// When a connection was last seen that has waited too long.
     starving_at: AtomicU64,
+    /// Since when no link has found room for the reply to a write; `u64::MAX` if the last one has.
+    links_paused_at: AtomicU64,
     /// When a read last went on although there was no memory for its leases.
     leased_late_at: AtomicU64,
     /// When the oldest of the reads that have asked since then began to wait.
@@ -121,6 +124,7 @@ impl Budget {
             turn: Mutex::default(),
             clients: Mutex::default(),
             starving_at: AtomicU64::new(0),
+            links_paused_at: AtomicU64::new(u64::MAX),
             leases_awaited_until: AtomicU64::new(0),
             leased_late_at: AtomicU64::new(0),
             late_read_since: AtomicU64::new(u64::MAX),

@@ -29,7 +29,7 @@ pub(super) const CLIENTS_FREE_BYTES: usize = 1 << 20;
 /// And so much for those for whom the items can't make room.
 pub(super) const CLIENTS_BASE_BYTES_PER_SHARD: usize = 3 << 20;
 /// A reply up to this length may use the overdraft as well.
-const SHORT_REPLY_BYTES: usize = 1 << 20;
+pub const SHORT_REPLY_BYTES: usize = 1 << 20;
 /// The replies that are on their way evict at most this fraction of the limit.
 const REPLY_DIVISOR: usize = 32;
 /// A forwarded pop is first offered this fraction of the room for replies, and at least what any client may leave unsent.
@@ -239,6 +239,19 @@ impl Budget {
         (self.obtainable_bytes(0).max(0).unsigned_abs() / 2).max(SHORT_REPLY_BYTES)
     }
 
+    /// Whether clients hold all that the replies to forwarded writes may have. The links' own buffers are no reason, since a
+    /// pause does not free them.
+    #[inline]
+    pub fn lacks_reply_room(&self) -> bool {
+        self.in_transit_bytes() > self.unread_bytes_max()
+            && self.unreserved_reply_room() <= SHORT_REPLY_BYTES
+    }
+
+    /// What unread replies may take before a full node pauses its links.
+    fn unread_bytes_max(&self) -> usize {
+        (self.limit() / REPLY_DIVISOR).max(self.loan_bytes_max() / 2)
+    }
+
     /// How long the reply to a forwarded pop may be without a reservation.
     pub fn reply_offer(&self) -> usize {
         (self.reply_room() / OFFER_DIVISOR).max(OFFER_BYTES_MIN)
@@ -414,22 +427,29 @@ impl Budget {
         Err(self.wait(transit, TURN_MS, now))
     }
 
-    /// Whether a link pauses before the next part of a write's reply, so that earlier replies leave first. `since` is when it
-    /// found too many of them. It pauses for these only once, since their clients may not read at all.
+    /// Whether a link takes the next part of a write's reply, or lets earlier replies leave first.
     ///
     /// [`admit`](Self::admit) would not make it wait while there are items: they make room for each part that it admits.
-    pub fn delays_write_reply(&self, since: &mut Option<Time>, now: Time) -> bool {
+    ///
+    /// # Errors
+    /// It is to wait; or all links have waited in vain, since the clients of those replies may not read at all.
+    pub fn pace_write_reply(&self, now: Time) -> Result<(), Denial> {
         let loan = self.loan_bytes_max();
-        let unread_max = (self.limit() / REPLY_DIVISOR).max(loan / 2);
         // The margin is for what a link still receives when it pauses.
-        if self.bytes_of(Account::Messages) <= unread_max
-            || self.obtainable_bytes(0) >= loan.cast_signed()
-        {
-            *since = None;
-            return false;
+        let has_many = self.bytes_of(Account::Messages) > self.unread_bytes_max()
+            && self.obtainable_bytes(0) < loan.cast_signed();
+        if !has_many && !self.lacks_reply_room() {
+            self.links_paused_at.store(u64::MAX, Relaxed);
+            return Ok(());
         }
         self.lend(loan);
-        now.0 < since.get_or_insert(now).0 + TURN_MS
+        match now
+            .0
+            .saturating_sub(self.links_paused_at.fetch_min(now.0, Relaxed))
+        {
+            ..TURN_MS => Err(Denial::Wait),
+            _ => Err(Denial::Refuse),
+        }
     }
 
     /// While much is in transit, clients take turns: if all went on, none might get to its end.

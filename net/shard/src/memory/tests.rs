@@ -153,14 +153,14 @@ fn clients_take_turns_while_much_is_in_transit_and_wait_for_five_seconds() {
 
 #[test]
 fn a_full_node_pauses_a_link_once_for_the_same_unread_replies() {
-    let (budget, mut since) = (Budget::new(64 << 20, 1, Eviction::Lru), None);
-    let mut delays = |ms| budget.delays_write_reply(&mut since, Time(ms));
+    let budget = Budget::new(64 << 20, 1, Eviction::Lru);
+    let delays = |ms| budget.pace_write_reply(Time(ms)) == Err(Denial::Wait);
     let mut unread = Charge::new(Account::Messages, &budget);
     unread.set(20 << 20);
     assert!(!delays(0), "much is free");
     // As if the items had made room for the replies.
     budget.free.store(0, Relaxed);
-    let delayed = [0, 199, 200, 900].map(&mut delays);
+    let delayed = [0, 199, 200, 900].map(delays);
     assert_eq!(delayed, [true, true, false, false]);
     unread.set(0);
     budget.free.store(0, Relaxed);

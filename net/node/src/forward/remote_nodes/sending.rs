@@ -3,13 +3,13 @@
 use fulmar_cluster::{FormatLevel, Slot};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::node::{
-    ARGUMENTS_MAX, AS_USER, Encoder, Fence, ForwardHead, ForwardOptions, HOPS_MAX, Purpose,
-    ReplyForm,
+    ARGUMENTS_MAX, AS_USER, Fence, ForwardHead, ForwardOptions, HOPS_MAX, Purpose, ReplyForm,
 };
 use fulmar_protocol::resp::RespVersion;
-use fulmar_shard::{Budget, Bug, Denial};
+use fulmar_shard::{Bug, Denial};
 
 use super::RemoteNodes;
+use super::reply_room::announce_room;
 use crate::forward::forwards::combining::Group;
 use crate::forward::forwards::{Failure, Forward, Redirection, RequestId};
 use crate::forward::frames::encode;
@@ -40,7 +40,7 @@ impl RemoteNodes<'_> {
                 return None;
             }
         }
-        let is_offer = forward.gets_offer() && self.format_level() >= FormatLevel::REPLY_OFFERS;
+        let (level, now) = (self.format_level(), self.now);
         let Some((id, head, writer)) = self.begin_frame(&mut forward) else {
             if forward.range.is_none()
                 && self
@@ -52,10 +52,8 @@ impl RemoteNodes<'_> {
             }
             return Some(forward);
         };
-        forward.args.with_argv(|argv| {
-            if is_offer || forward.needs_reply_room(argv.args, budget) {
-                announce_room(&forward, is_offer, budget, writer);
-            }
+        forward.has_revocable_room = forward.args.with_argv(|argv| {
+            let is_revocable = announce_room(&forward, argv.args, budget, level, now, writer);
             match &forward.user {
                 None => encode(writer, id.0, &head, argv.args),
                 Some(user) => encode(
@@ -65,6 +63,7 @@ impl RemoteNodes<'_> {
                     &[&[AS_USER, user.name()], argv.args].concat(),
                 ),
             }
+            is_revocable
         });
         forward.turn = None;
         self.forwards.put(id, forward, self.epoch());
@@ -193,15 +192,5 @@ impl RemoteNodes<'_> {
             .members
             .into_iter()
             .for_each(|member| self.send_or_keep(member));
-    }
-}
-
-/// Tells the owner how long the reply to the next command may be.
-fn announce_room(forward: &Forward, is_offer: bool, budget: &Budget, out: &mut Vec<u8>) {
-    let reserved_bytes = forward.reply_need.as_ref().map_or(0, |need| need.bytes());
-    let mut encoder = Encoder::new(out);
-    match is_offer {
-        true => encoder.reply_offer(budget.reply_offer().max(reserved_bytes) as u64),
-        false => encoder.reply_room(budget.unreserved_reply_room().max(reserved_bytes) as u64),
     }
 }

@@ -33,7 +33,8 @@ use crate::request::jobs::{acks, news, scan};
 use crate::request::{Client, Context, Origin, Request, Stage};
 use crate::session::stop::{Stop, stop_for};
 use crate::shards::contenders::Contender;
-use crate::wire::form::{ReplyRoom, with_sink};
+use crate::wire::form::with_sink;
+use crate::wire::reply_room::ReplyRoom;
 use crate::wire::translate::append_reply;
 
 /// The most commands that can arrive in several frames at the same time.
@@ -214,7 +215,7 @@ impl InboundNodeSession {
     /// Executes a command. If this must stop before it, returns why.
     fn run(
         &mut self,
-        forwarded: ForwardedCommand,
+        mut forwarded: ForwardedCommand,
         args: &[&[u8]],
         context: &mut Context<'_, '_>,
     ) -> Option<Stop> {
@@ -226,7 +227,7 @@ impl InboundNodeSession {
             self.deferred.is_empty() || !self.deferred.delays(&ranges_of(args, context.dispatcher));
         let mut state = State::Waiting;
         if is_next || Bug::OvertakesDeferred.is_on() {
-            match self.attempt(&forwarded, args, context) {
+            match self.attempt(&mut forwarded, args, context) {
                 Ok(Some(begun)) => state = begun,
                 answered => return answered.err(),
             }
@@ -313,7 +314,7 @@ impl InboundNodeSession {
         self.client.aborts_count = u8::MAX;
         let connection = std::mem::replace(&mut context.contender, command.contender);
         let state =
-            (command.args).with_argv(|argv| self.attempt(&command.head, argv.args, context));
+            (command.args).with_argv(|argv| self.attempt(&mut command.head, argv.args, context));
         context.contender = connection;
         (self.client.reads_at_once, self.client.aborts_count) = (false, 0);
         let Some(state) = state? else {
@@ -330,7 +331,7 @@ impl InboundNodeSession {
     /// Why the connection must stop before it.
     fn attempt(
         &mut self,
-        forwarded: &ForwardedCommand,
+        forwarded: &mut ForwardedCommand,
         args: &[&[u8]],
         context: &mut Context<'_, '_>,
     ) -> Result<Option<State>, Stop> {
@@ -339,6 +340,7 @@ impl InboundNodeSession {
         {
             return Err(Stop::Close);
         }
+        (forwarded.room).follow(|| self.revoked_at(context.dispatcher.process()));
         let (epoch, serving) = (context.dispatcher.epoch(), serving(context));
         let sent_in = Epoch(forwarded.head.fence.epoch);
         match self.dispatch(forwarded, args, context) {

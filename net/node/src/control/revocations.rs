@@ -1,0 +1,40 @@
+//! Sends and receives the datagrams of [`Revocations`](crate::cluster::revocations::Revocations).
+
+use bytes::Buf;
+use fulmar_cluster::datagram::DatagramKind;
+use fulmar_cluster::{Incarnation, NodeId, Time};
+
+use super::Control;
+use crate::forward::forwards::FORWARD_MS_MAX;
+
+impl Control<'_> {
+    /// Sends a new revocation of this node at once.
+    pub(super) fn announce_revocation(&mut self) {
+        let at = self.shared.revocations.own_at();
+        if std::mem::replace(&mut self.announced_revocation, at) != at {
+            at.inspect(|&at| self.send_revocation(at));
+        }
+    }
+
+    /// To be called once a tick. The last one is repeated while its commands may be under way, since datagrams get lost.
+    pub(crate) fn tick_revocations(&self, now: Time) {
+        if let Some(at) = self.announced_revocation
+            && now.ms_since(at) < FORWARD_MS_MAX
+        {
+            self.send_revocation(at);
+        }
+        self.shared.revocations.expire(now);
+    }
+
+    fn send_revocation(&self, at: Time) {
+        let payload = [self.shared.own.0, self.shared.incarnation.0, at.0].map(u64::to_le_bytes);
+        self.send_to_members(DatagramKind::Revocation, &payload.concat());
+    }
+
+    pub(super) fn handle_revocation(&self, mut payload: &[u8], now: Time) {
+        if let [Ok(node), Ok(start), Ok(ms)] = [(); 3].map(|()| payload.try_get_u64_le()) {
+            let sender = (NodeId(node), Incarnation(start));
+            self.shared.revocations.insert(sender, Time(ms), now);
+        }
+    }
+}
