@@ -225,3 +225,10 @@ def a_busy_primary_does_not_wait_for_a_replica_that_is_cut_off(context):
             # Their other links may still be recovering, and a stop of both would then wait for the drain's timeout.
             for node in cluster.nodes:
                 node.kill()
+
+
+@check(timeout=60, **ONCE)
+def a_configured_rule_is_warned_of_during_an_upgrade(context):
+    for level, count in (3, 1), (4, 0):
+        with Cluster(context, 2, shares=CONFIRMED, format_level=level) as cluster:
+            equal([len(node.log_lines("needs format level 4")) for node in cluster.nodes], [count] * 2, f"warnings at level {level}")

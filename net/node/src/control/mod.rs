@@ -135,6 +135,8 @@ pub(crate) struct Control<'n> {
     /// When a core noticed that the machine had slept; set until a quorum has answered since.
     woken_at: Option<Time>,
     announced_revocation: Option<Time>,
+    /// A share has `CONFIRM replicas`, which older members ignore.
+    confirms_too_early: bool,
 }
 
 /// The parts from which control is made.
@@ -188,6 +190,7 @@ impl<'n> Control<'n> {
             has_learners: false,
             woken_at: None,
             announced_revocation: None,
+            confirms_too_early: false,
         }
     }
 
@@ -322,8 +325,7 @@ impl<'n> Control<'n> {
         self.follow_operators(now);
         self.leave_if_due(now);
         self.follow_memory_limit(now);
-        self.coordinator
-            .set_needs_replicas(self.process.confirmed_shares().is_some());
+        self.follow_confirmed_shares();
         self.find_cluster(now);
         self.follow_coordinator(now, dispatcher);
         self.check_copies(now);

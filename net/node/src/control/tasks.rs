@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use fulmar_cluster::Layout;
-use fulmar_cluster::{Copies, Member, NodeId, Range, Time, Topology};
+use fulmar_cluster::{Copies, FormatLevel, Member, NodeId, Range, Time, Topology};
 
 use super::Control;
 use crate::cluster::board::{Outcome, Work};
@@ -164,6 +164,19 @@ impl Control<'_> {
         self.installed = Some(Arc::clone(topology));
         self.is_view_old = true;
         self.wake_all = true;
+    }
+
+    /// SHARE SET refuses CONFIRM during an upgrade, but a configuration is read before the format level is known.
+    pub(super) fn follow_confirmed_shares(&mut self) {
+        let has_any = self.process.confirmed_shares().is_some();
+        self.coordinator.set_needs_replicas(has_any);
+        let level = self.installed.as_ref().map(|one| one.format_level());
+        let is_early = has_any && level.is_some_and(|level| level < FormatLevel::CONFIRMATIONS);
+        if !std::mem::replace(&mut self.confirms_too_early, is_early) && is_early {
+            tracing::warn!(
+                "CONFIRM replicas needs format level 4: until then, nodes of older releases reply without confirmation; finish the upgrade"
+            );
+        }
     }
 
     /// Logs which members have joined and left, and why.
