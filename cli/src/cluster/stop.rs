@@ -3,7 +3,7 @@
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use super::status::Member;
+use super::status::{Member, Status};
 use crate::node::{Node, NodeError, PONG_MAX};
 use crate::tool::Ending;
 
@@ -12,14 +12,15 @@ const ROUND_GAP: Duration = Duration::from_millis(20);
 const REPLICAS_WAIT: Duration = Duration::from_secs(2);
 /// Frozen nodes decide nothing, so only a change that was under way needs another attempt.
 const ATTEMPTS_COUNT: usize = 5;
-/// How long each attempt waits for a node that steps down to join again and merge its writes.
+/// How long each attempt waits for a node that steps down or has stalled to join again and merge its writes.
 const STEP_DOWN_WAIT: Duration = Duration::from_secs(10);
 /// A node gives up a snapshot by itself if that makes no progress.
 const SAVE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
+    let members = first.status()?.members;
     for _ in 0..ATTEMPTS_COUNT {
-        if let Some(nodes) = freeze(&mut first)? {
+        if let Some(nodes) = freeze(&mut first, &members)? {
             return shut_down(nodes);
         }
     }
@@ -28,9 +29,14 @@ pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
 }
 
 /// Pauses the writes of all members, has them save, and returns them. `None` if the topology has changed meanwhile, or is about to.
-fn freeze(first: &mut Node) -> Result<Option<Vec<Node>>, NodeError> {
+fn freeze(first: &mut Node, expected: &[Member]) -> Result<Option<Vec<Node>>, NodeError> {
     let (asked, mut status) = (Instant::now(), first.status()?);
-    while status.step_down {
+    // A member that has stalled during an earlier attempt was removed, but is still running.
+    let is_away = |one: &Member, status: &Status| {
+        let is_member = |other: &Member| other.address() == one.address();
+        !status.members.iter().any(is_member)
+    };
+    while status.step_down || expected.iter().any(|one| is_away(one, &status)) {
         if asked.elapsed() >= STEP_DOWN_WAIT {
             return Ok(None);
         }
@@ -62,14 +68,14 @@ fn freeze(first: &mut Node) -> Result<Option<Vec<Node>>, NodeError> {
         };
         sleep(ROUND_GAP);
     }
-    save(&mut nodes).inspect_err(|_| {
+    save(first, &mut nodes).inspect_err(|_| {
         errln!("fulmar: not all nodes have saved a snapshot, so nothing was stopped");
     })?;
     Ok((first.status()?.epoch == status.epoch).then_some(nodes))
 }
 
 /// Has all nodes save while they stay frozen. Nobody learns whether the snapshot of a stopping node fails.
-fn save(nodes: &mut [Node]) -> Result<(), NodeError> {
+fn save(first: &mut Node, nodes: &mut [Node]) -> Result<(), NodeError> {
     let begin = |node: &Node| {
         let mut saver = node.another(node.address())?;
         Ok(thread::spawn(move || {
@@ -80,10 +86,14 @@ fn save(nodes: &mut [Node]) -> Result<(), NodeError> {
     while !saves.is_empty() {
         sleep(ROUND_GAP);
         stay_frozen(nodes)?;
+        // Or the node's idle timeout could close this connection.
+        first.ping()?;
         for save in saves.extract_if(.., |save| save.is_finished()) {
             match save.join().expect("a query does not panic") {
                 // Stopping has never needed that right.
-                Err(NodeError::Refused { text, .. }) if text.starts_with("NOPERM") => {}
+                Err(NodeError::Refused { address, text }) if text.starts_with("NOPERM") => errln!(
+                    "fulmar: {address}: this user may not run SAVE, so the node stops without that test; check its exit code"
+                ),
                 saved => saved?,
             }
         }

@@ -190,6 +190,25 @@ def a_stop_outlasts_a_change_of_the_topology(context):
         joiner.server.kill()
 
 
+@check(timeout=90, **ONCE)
+def a_stop_leaves_no_stalled_node_behind(context):
+    """A node stalls once the saves have begun, for long enough to be removed."""
+    with Cluster(context, 3, start=False, max_memory="512MiB") as cluster:
+        start_with_snapshots(cluster)
+        first, _, last = senior_first(cluster)
+        with first.connect(30) as link:
+            send_all(link, (("SET", number, os.urandom(100_000)) for number in range(2_000)))
+        with subprocess.Popen([context.server, "cluster", "stop", "--node", f"{first.host}:{first.port}"],
+                              stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as tool:
+            wait_until(lambda: last.info("persistence")["rdb_bgsave_in_progress"] == "1", 10, "it saves", 0.001)
+            last.pause()
+            wait_until(lambda: first.cluster_info()["cluster_known_nodes"] == "2", 10, "it is removed")
+            last.resume()
+            is_stopped = tool.wait(60) == 0
+        for node in cluster.nodes:
+            require(node.server.wait(30) == 0 if is_stopped else node.call("PING") == b"PONG", f"{node} differs from the others")
+
+
 @check(timeout=60, **ONCE)
 def a_refused_stop_pauses_nothing(context):
     """One node has no snapshots."""
