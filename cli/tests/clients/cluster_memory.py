@@ -363,6 +363,24 @@ def flood(context, clients_count, depth, short_pops_count):
 
 
 @check(timeout=60, shards=(1,), only="fulmar")
+def unread_pops_are_kept_behind_a_read(context):
+    """Their replies take over half of the memory, at which a client with other replies is disconnected."""
+    element = bytes(500_000)
+    with Cluster(context, 2, max_memory="64MiB", replicas=0) as cluster:
+        owner = cluster.owner_of("jobs")
+        (other,) = set(cluster.nodes) - {owner}
+        with owner.connect(30) as direct, other.connect(30) as link:
+            direct.ok("CONFIG", "SET", "maxmemory", "512mb")
+            pipeline(direct, [("RPUSH", "jobs", element)] * 120)
+            for _ in range(20):
+                link.call("LPOP", "{jobs}none")
+            link.send(encode("LPOP", "jobs") * 120 + encode("PING"))
+            time.sleep(2)
+            received_count = sum(link.reply() == element for _ in range(120))
+            require(received_count + direct.call("LLEN", "jobs") == 120, "a job was lost")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
 def a_pipeline_of_long_pops_waits_for_its_reader(context):
     require(flood(context, 1, 200, short_pops_count=0) == 0, "pops were refused")
 

@@ -5,6 +5,7 @@ use fulmar_shard::UNASKED_BYTES_MAX;
 
 use super::{Connection, Phase};
 use crate::dispatch::Dispatcher;
+use crate::request::Client;
 use crate::request::Stage;
 use crate::wire::output::OUTPUT_BYTES_MAX;
 
@@ -119,8 +120,9 @@ impl Connection {
     /// more than it reads.
     pub(crate) fn sheddable_bytes(&self, even_growing: bool, now: Time) -> Option<usize> {
         let client = self.session.client()?;
-        let may_have_taken =
-            self.is_slow_reader() && self.output.pushed_bytes() == 0 && client.has_removed_last();
+        let may_have_taken = self.is_slow_reader()
+            && self.output.pushed_bytes() == 0
+            && self.holds_only_copy(client);
         let stalled_ms = if may_have_taken {
             TAKER_STALLED_MS
         } else if client.state.is_no_evict {
@@ -152,8 +154,13 @@ impl Connection {
             && !self.listed.as_held
             && self.session.arriving_bytes() < UNASKED_BYTES_MAX;
         let may_go =
-            is_answered && is_awaited || self.reader.writes_first && !client.has_removed_last();
+            is_answered && is_awaited || self.reader.writes_first && !self.holds_only_copy(client);
         (may_go && self.accounted_bytes > 0).then_some(self.accounted_bytes)
+    }
+
+    /// Whether a disconnection might lose data, as after `LPOP` or `GETSET`.
+    fn holds_only_copy(&self, client: &Client) -> bool {
+        self.output.has_removed_data || client.has_removed_last()
     }
 
     /// Disconnects it for its memory, unless it is closing already.

@@ -268,6 +268,11 @@ impl Connection {
                 stop: Stop::Wait,
             };
         }
+        if self.output.has_removed_data {
+            self.output.has_removed_data = self.unsent_bytes() > 0
+                || self.output.awaits_replies()
+                || self.session.has_pending();
+        }
         dispatcher.memory.prepare_writes();
         self.output.lend(pool);
         let served = self

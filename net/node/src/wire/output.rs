@@ -65,6 +65,8 @@ pub(crate) struct Output {
     is_unordered: bool,
     /// The connection is a link with blocked clients. A batch may wait for one of them, so the link must not wait for a batch.
     pub(crate) avoids_batches: bool,
+    /// A reply that is not sent yet may have the only copy of what its command has removed.
+    pub(crate) has_removed_data: bool,
     /// Nothing is sent for now.
     pub(crate) is_held: bool,
     /// What is sent may count towards a user's rate.
@@ -123,6 +125,12 @@ impl Output {
     #[inline(always)]
     pub(crate) fn is_full(&self) -> bool {
         self.bytes() >= OUTPUT_BYTES_MAX + self.more_bytes || self.is_delayed()
+    }
+
+    /// Whether commands go on only because the client sends all of them before it reads.
+    #[inline]
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.bytes() >= OUTPUT_BYTES_MAX
     }
 
     /// Sets how many bytes are allowed beyond [`OUTPUT_BYTES_MAX`].
