@@ -7,12 +7,22 @@ use fulmar_cluster::{Incarnation, NodeId, Time};
 use super::Control;
 use crate::forward::forwards::FORWARD_MS_MAX;
 
+/// A revocation is logged if there was none for this long.
+const QUIET_MS: u64 = 10_000;
+
 impl Control<'_> {
     /// Sends a new revocation of this node at once.
     pub(super) fn announce_revocation(&mut self) {
-        let at = self.shared.revocations.own_at();
-        if std::mem::replace(&mut self.announced_revocation, at) != at {
-            at.inspect(|&at| self.send_revocation(at));
+        let own = self.shared.revocations.own_at();
+        let last = std::mem::replace(&mut self.announced_revocation, own);
+        let Some(at) = own.filter(|_| own != last) else {
+            return;
+        };
+        self.send_revocation(at);
+        if last.is_none_or(|last| at.ms_since(last) >= QUIET_MS) {
+            tracing::warn!(
+                "no memory is left for replies to forwarded writes, so long ones get OOM; some clients read too slowly"
+            );
         }
     }
 

@@ -57,7 +57,8 @@ pub(crate) const FORWARD_MS_MAX: u64 = 2_800;
 pub(crate) const DEFERRED_MS_MAX: u64 = 2_500;
 /// How long a client still waits when that node is no longer busy. It is enough for a failover.
 const AFTER_BUSY_MS: u64 = 1_000;
-/// The reply to an older command does not pause its link. So pauses delay no command for longer.
+/// The reply to an older command does not pause its link. So pauses delay no command for longer, or for twice as long
+/// if the only other way is to refuse writes.
 const PAUSED_MS_MAX: u64 = 1_000;
 /// A command that was not executed is tried again after a random time between these two, or earlier if
 /// something changes.
@@ -380,8 +381,9 @@ impl Forward {
     }
 
     /// Whether the reply to this write may wait in the link for memory. A node that has left would not keep it.
-    pub(crate) fn may_pause_link(&self, now: Time) -> bool {
-        self.answer_by.is_none() && now.ms_since(self.sent_at) < PAUSED_MS_MAX
+    pub(crate) fn may_pause_link(&self, now: Time, lacks_room: bool) -> bool {
+        let ms_max = PAUSED_MS_MAX * (1 + u64::from(lacks_room));
+        self.answer_by.is_none() && now.ms_since(self.sent_at) < ms_max
     }
 
     /// Its node was lost, so no reply is expected any more.

@@ -26,7 +26,11 @@ impl ReplyWindow {
     /// Whether another command may follow those that await their replies.
     #[inline]
     pub(crate) fn is_open(self, pending_count: usize) -> bool {
-        pending_count * (self.reply_bytes as usize) < WINDOW_BYTES as usize
+        pending_count * self.expected_bytes() < WINDOW_BYTES as usize
+    }
+
+    pub(crate) fn expected_bytes(self) -> usize {
+        self.reply_bytes as usize
     }
 
     #[inline]

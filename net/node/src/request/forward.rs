@@ -8,7 +8,7 @@ use fulmar_commands::table::{CommandId, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::memcached::{self, ItemCommand};
-use fulmar_shard::{Access, Outcome, Purpose, UNASKED_BYTES_MAX};
+use fulmar_shard::{Access, Outcome, Purpose, SHORT_REPLY_BYTES, UNASKED_BYTES_MAX};
 
 use super::{Client, Context, Origin, Request};
 use crate::cluster::route::keys_or_empty;
@@ -19,7 +19,7 @@ use crate::forward::reply_need::ReplyNeed;
 use crate::shards::contenders::Contender;
 use crate::shards::message;
 use crate::wire::form::ReplyForm;
-use crate::wire::output::{OUTPUT_BYTES_MAX, Output};
+use crate::wire::output::Output;
 use crate::wire::pending::Pending;
 use crate::wire::replies::Replies;
 
@@ -55,10 +55,11 @@ impl Client {
     ) -> Attempt {
         let (spec, args, mode) = (request.spec, request.argv.args, self.mode());
         let pending_count = context.output.pending_count();
-        if pending_count >= PENDING_REPLIES_MAX
-            || spec.is_write() && self.holds_back_write(request, context)
-        {
+        if pending_count >= PENDING_REPLIES_MAX {
             return Err(Event::Reply.into());
+        }
+        if spec.is_write() && spec.returns_data(args) {
+            self.await_reply_room(context)?;
         }
         self.require_room_for_foreign_keys(context.output)?;
         context.require_room(1)?;
@@ -130,20 +131,31 @@ impl Client {
         (forward.database, forward.is_untouched) = (self.state.database, self.state.is_no_touch);
         forward.may_read_replica = mode.reads_replicas && !self.is_read_only();
         forward.may_get_offer = may_get_offer;
-        forward.is_behind_replies = pending_count > 0 || context.output.bytes() >= OUTPUT_BYTES_MAX;
+        forward.is_behind_replies = pending_count > 0 || context.output.has_backlog();
         forward.user = self.script_user().filter(|_| spec.scope == Scope::Script);
         nodes.forward(forward);
         Ok(())
     }
 
-    /// Whether a write waits for the client's earlier replies, since its own might not fit beside them.
-    #[inline]
-    fn holds_back_write(&self, request: &Request<'_, '_>, context: &Context<'_, '_>) -> bool {
-        let pending_count = context.output.pending_count();
-        pending_count > 0
-            && request.spec.returns_data(request.argv.args)
-            && (!self.reply_window.is_open(pending_count)
-                || context.dispatcher.process().budget.lacks_reply_room())
+    /// Holds a write back while its reply might not fit beside earlier ones.
+    fn await_reply_room(&mut self, context: &Context<'_, '_>) -> Attempt {
+        let (budget, pending_count) = (
+            &context.dispatcher.process().budget,
+            context.output.pending_count(),
+        );
+        let lacks_room = budget.lacks_reply_room();
+        if pending_count > 0 && (lacks_room || !self.reply_window.is_open(pending_count)) {
+            return Err(Event::Reply.into());
+        }
+        // It would be refused now. But a client that does not read would wait for itself.
+        let waits = lacks_room
+            && self.reply_window.expected_bytes() > SHORT_REPLY_BYTES
+            && !context.output.has_backlog()
+            && budget.may_await_reply_room(&mut self.transit, context.dispatcher.now().time);
+        match waits {
+            true => Err(Event::Memory.into()),
+            false => Ok(()),
+        }
     }
 
     /// The user whose rights limit its scripts at other nodes, if any do.

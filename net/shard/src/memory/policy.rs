@@ -247,6 +247,11 @@ impl Budget {
             && self.unreserved_reply_room() <= SHORT_REPLY_BYTES
     }
 
+    /// Whether a forwarded write may go on waiting for that to end.
+    pub fn may_await_reply_room(&self, transit: &mut Transit, now: Time) -> bool {
+        self.wait(transit, REPLY_WAIT_MS_MAX, now) == Denial::Wait
+    }
+
     /// What unread replies may take before a full node pauses its links.
     fn unread_bytes_max(&self) -> usize {
         (self.limit() / REPLY_DIVISOR).max(self.loan_bytes_max() / 2)

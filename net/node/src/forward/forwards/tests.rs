@@ -548,7 +548,8 @@ fn pauses_of_a_link_are_bounded_and_count_for_no_deadline() {
     let mut forwards = Forwards::new(1 << 20, 0);
     let mut write = forward(0, false);
     write.id = Some(CommandId::named("getdel"));
-    let may_pause = [PAUSED_MS_MAX - 1, PAUSED_MS_MAX].map(|ms| write.may_pause_link(Time(ms)));
+    let may_pause =
+        [PAUSED_MS_MAX - 1, PAUSED_MS_MAX].map(|ms| write.may_pause_link(Time(ms), false));
     assert_eq!(may_pause, [true, false]);
     insert(&mut forwards, write);
     forwards.allow_pauses(NODE);

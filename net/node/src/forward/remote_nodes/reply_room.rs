@@ -72,8 +72,9 @@ impl RemoteNodes<'_> {
         let Err(denial) = self.budget.pace_write_reply(now.time) else {
             return false;
         };
-        let mut pauses = denial == Denial::Wait && forward.may_pause_link(self.now);
-        if !pauses && forward.has_revocable_room && self.budget.lacks_reply_room() {
+        let lacks_room = self.budget.lacks_reply_room();
+        let mut pauses = denial == Denial::Wait && forward.may_pause_link(self.now, lacks_room);
+        if !pauses && lacks_room && forward.has_revocable_room {
             let revocations = &self.shared.revocations;
             pauses = match revocations.own_at().filter(|&at| at >= forward.sent_at()) {
                 Some(at) => self.now.ms_since(at) < REVOCATION_MS,
