@@ -4,7 +4,7 @@
 //! when it has caught up, so this keeps no copy from catching up that has room for its primary's keys.
 
 use fulmar_cluster::replication::{Elements, Stamp};
-use fulmar_engine::{Cache, Key};
+use fulmar_engine::{Cache, Key, probe};
 
 use super::ShardStore;
 use super::pieces::Source;
@@ -32,9 +32,9 @@ impl ShardStore<'_> {
     ) -> bool {
         let size = new.bytes_count + DEADLINE_BYTES * usize::from(new.has_deadline);
         let mut is_stored = false;
-        if !self.cache.may_lose(key, new.has_deadline)
-            && let Some((old_size, is_plain)) = self.size_of(key, size)
-        {
+        if self.cache.may_lose(key, new.has_deadline) {
+            probe::report_loss(key.bytes(), probe::Loss::Value);
+        } else if let Some((old_size, is_plain)) = self.size_of(key, size) {
             if is_plain && size <= old_size {
                 let budget = self.budget;
                 let _claim = budget.and_then(|budget| budget.claim(Writes::Freeing(0), self));

@@ -10,7 +10,7 @@ use fulmar_cluster::replication::{
     Elements, EncodedRecency, HeldBytes, ItemHead, ItemView, LogOffset, MergeStore, Pinned,
     Replication, StageId, Stamp, Store, Wanted, pass_entry,
 };
-use fulmar_engine::{Arrival, Cache, Expiry, Item, Key, KeyHasher, Recency, Time, probe};
+use fulmar_engine::{Arrival, Cache, Expiry, Item, Key, KeyHasher, Recency, Time};
 
 use super::fetches::Wish;
 use super::names::{Labels, Names, WHOLE_DATABASES_COUNT};
@@ -340,9 +340,6 @@ impl Store for ShardStore<'_> {
         {
             self.end_write(&key, true, stamp, Effect::Whole);
             return true;
-        }
-        if self.cache.may_lose(&key, ttl_ms.is_some()) {
-            probe::report_loss(key.bytes(), probe::Loss::Value);
         }
         let new = NewValue {
             bytes_count: value.iter().map(|part| part.len()).sum(),
