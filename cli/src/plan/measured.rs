@@ -44,11 +44,11 @@ pub(super) struct Cost {
     /// The additional cost if another core has the shard: docs/internals/benchmarks.md, "Several cores".
     pub(super) other_shard_us: f64,
     /// What each replica adds to a SET, at the primary and at the replica, as a fraction of a SET without
-    /// replicas: docs/internals/benchmarks.md, "Price of a cluster".
+    /// replicas: `benches/compare/cluster_price.py --rounds 7`, with `--pipeline` 1 and 16.
     pub(super) replicated_primary: f64,
     pub(super) replicated_replica: f64,
     /// A forwarded operation, at the node that forwards it and at the one that executes it, as a fraction of
-    /// a direct one: the same table.
+    /// a direct one: the same runs, as the mean of GET and SET.
     pub(super) forwarded_first: f64,
     pub(super) forwarded_second: f64,
 }
@@ -58,20 +58,20 @@ pub(super) const COST_P1: Cost = Cost {
     get_us: 12.0,
     set_us: 11.3,
     other_shard_us: 1.0,
-    replicated_primary: 0.53,
-    replicated_replica: 0.69,
-    forwarded_first: 1.56,
-    forwarded_second: 0.59,
+    replicated_primary: 0.32,
+    replicated_replica: 0.49,
+    forwarded_first: 1.12,
+    forwarded_second: 0.35,
 };
 /// Sixteen at a time.
 pub(super) const COST_P16: Cost = Cost {
     get_us: 0.97,
     set_us: 1.06,
     other_shard_us: 0.2,
-    replicated_primary: 0.48,
-    replicated_replica: 0.71,
-    forwarded_first: 1.85,
-    forwarded_second: 1.12,
+    replicated_primary: 0.49,
+    replicated_replica: 0.55,
+    forwarded_first: 1.44,
+    forwarded_second: 0.77,
 };
 /// The values that are compressed, and the microseconds for each of their bytes. `docs/internals/compression.md`.
 pub(super) const COMPRESSED_BYTES: std::ops::RangeInclusive<u64> = 128..=16_384;
