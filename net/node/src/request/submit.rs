@@ -108,8 +108,9 @@ impl Client {
             "no command overtakes the one that its client waits for"
         );
         self.state.last_command = Some(request.spec.id);
-        context.output.has_removed_data |=
-            request.spec.only_drains() || request.spec.id == CommandId::EXEC;
+        if request.spec.only_drains() || request.spec.id == CommandId::EXEC {
+            context.output.has_removed_data = true;
+        }
         let attempt = match self.checks.is_restricted {
             true => self.attempt_restricted(request, context),
             false => self.attempt(request, context),
@@ -146,7 +147,9 @@ impl Client {
     ) -> bool {
         debug_assert!(spec.has_one_key && self.needs_no_checks(context.dispatcher));
         self.state.last_command = Some(spec.id);
-        context.output.has_removed_data |= spec.only_drains();
+        if spec.only_drains() {
+            context.output.has_removed_data = true;
+        }
         let call = Call {
             spec,
             argv: &Argv { args, staged: &[] },
