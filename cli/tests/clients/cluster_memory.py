@@ -363,21 +363,34 @@ def flood(context, clients_count, depth, short_pops_count):
 
 
 @check(timeout=60, shards=(1,), only="fulmar")
-def unread_pops_are_kept_behind_a_read(context):
+def unread_replies_lose_no_job(context):
     """Their replies take over half of the memory, at which a client with other replies is disconnected."""
     element = bytes(500_000)
-    with Cluster(context, 2, max_memory="64MiB", replicas=0) as cluster:
+    claim = "redis.call('LTRIM', KEYS[1], 1, -1) return redis.call('GET', KEYS[2])"
+    transaction = encode("MULTI") + encode("LTRIM", "jobs", 1, -1) + encode("GET", "{jobs}long") + encode("EXEC")
+    with Cluster(context, 2, max_memory="64MiB", replicas=0) as cluster, contextlib.ExitStack() as stack:
         owner = cluster.owner_of("jobs")
         (other,) = set(cluster.nodes) - {owner}
-        with owner.connect(30) as direct, other.connect(30) as link:
-            direct.ok("CONFIG", "SET", "maxmemory", "512mb")
-            pipeline(direct, [("RPUSH", "jobs", element)] * 120)
-            for _ in range(20):
+        direct = stack.enter_context(owner.connect(30))
+        direct.ok("CONFIG", "SET", "maxmemory", "512mb")
+        direct.ok("MSET", "{jobs}data", element, "{jobs}long", element * 10)
+        for name, clients_count, depth, request, replies_count in [
+            ("pops", 1, 120, encode("LPOP", "jobs"), 1),
+            ("scripts that write first", 3, 120, encode("EVAL", claim, 2, "jobs", "{jobs}data"), 1),
+            ("transactions that write first", 30, 1, transaction, 4),
+        ]:
+            direct.ok("DEL", "jobs")
+            pipeline(direct, [("RPUSH", "jobs", element if name == "pops" else "id")] * (clients_count * depth))
+            links = [stack.enter_context(other.connect(30)) for _ in range(clients_count)]
+            for link in links * 20:
                 link.call("LPOP", "{jobs}none")
-            link.send(encode("LPOP", "jobs") * 120 + encode("PING"))
+            for link in links:
+                link.send(request * depth + encode("PING"))
             time.sleep(2)
-            received_count = sum(link.reply() == element for _ in range(120))
-            require(received_count + direct.call("LLEN", "jobs") == 120, "a job was lost")
+            received_count = sum(len(link.frame()) > len(element) for link in links for _ in range(depth * replies_count + 1))
+            left_count = direct.call("LLEN", "jobs")
+            context.note(f"{name}: {received_count} received, {left_count} refused")
+            require(received_count + left_count == clients_count * depth, f"{name}: a job was lost")
 
 
 @check(timeout=60, shards=(1,), only="fulmar")

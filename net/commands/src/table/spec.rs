@@ -140,6 +140,12 @@ impl CommandSpec {
         }
     }
 
+    /// Whether it is a write whose reply may be the only copy of what it has removed or replaced.
+    #[inline]
+    pub fn may_take_data(&self, args: &[&[u8]]) -> bool {
+        self.is_write() && self.returns_data(args)
+    }
+
     /// Whether its work may grow with a key, so that it [takes long](fulmar_shard::Outcome::TakesLong).
     pub fn may_take_long(&self) -> bool {
         let is_fast = self.flags.contains(Flags::FAST)

@@ -5,7 +5,6 @@ use fulmar_shard::UNASKED_BYTES_MAX;
 
 use super::{Connection, Phase};
 use crate::dispatch::Dispatcher;
-use crate::request::Client;
 use crate::request::Stage;
 use crate::wire::output::OUTPUT_BYTES_MAX;
 
@@ -122,7 +121,7 @@ impl Connection {
         let client = self.session.client()?;
         let may_have_taken = self.is_slow_reader()
             && self.output.pushed_bytes() == 0
-            && self.holds_only_copy(client);
+            && self.output.has_removed_data;
         let stalled_ms = if may_have_taken {
             TAKER_STALLED_MS
         } else if client.state.is_no_evict {
@@ -148,19 +147,14 @@ impl Connection {
     /// The memory of a client that may be disconnected because too many hold some: it has not finished a short command, or has
     /// stopped reading. A long command gets OOM instead.
     pub(crate) fn bytes_in_crowd(&self) -> Option<usize> {
-        let client = self.session.client()?;
+        self.session.client()?;
         let is_answered = self.output.is_empty() && !self.is_sending();
         let is_awaited = self.needs_input
             && !self.listed.as_held
             && self.session.arriving_bytes() < UNASKED_BYTES_MAX;
         let may_go =
-            is_answered && is_awaited || self.reader.writes_first && !self.holds_only_copy(client);
+            is_answered && is_awaited || self.reader.writes_first && !self.output.has_removed_data;
         (may_go && self.accounted_bytes > 0).then_some(self.accounted_bytes)
-    }
-
-    /// Whether a disconnection might lose data, as after `LPOP` or `GETSET`.
-    fn holds_only_copy(&self, client: &Client) -> bool {
-        self.output.has_removed_data || client.has_removed_last()
     }
 
     /// Disconnects it for its memory, unless it is closing already.

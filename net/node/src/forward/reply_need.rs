@@ -40,8 +40,7 @@ impl ReplyNeed {
         matches!(
             spec.group,
             Group::List | Group::Set | Group::SortedSet | Group::Hash
-        ) && spec.is_write()
-            && spec.returns_data(args)
+        ) && spec.may_take_data(args)
     }
 
     /// The bytes that an owner asks for, if that is its answer. A waiter that keeps its turn gets a status instead of the error.

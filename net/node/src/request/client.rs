@@ -6,7 +6,6 @@ use std::sync::Arc;
 use fulmar_cluster::Epoch;
 use fulmar_commands::Transaction;
 use fulmar_commands::acl::User;
-use fulmar_commands::table::CommandId;
 use fulmar_shard::{Database, Input, Now, Transit, Waiter};
 
 use super::jobs::news::News;
@@ -397,11 +396,6 @@ impl Client {
         self.registration.mark_active(now, self.state.last_command);
         let queued = (self.transaction.is_open()).then(|| self.transaction.commands_count());
         (self.registration).publish_transaction(queued, self.transaction.watches_count());
-    }
-
-    /// Whether its last command may have removed what it has replied with.
-    pub(crate) fn has_removed_last(&self) -> bool {
-        (self.state.last_command).is_some_and(|id| id == CommandId::EXEC || id.spec().is_write())
     }
 
     pub(crate) fn has_news(&self) -> bool {

@@ -16,6 +16,7 @@ use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::dispatch::{Dispatcher, PENDING_REPLIES_MAX};
 use crate::forward::forwards::{Destination, Failure, Forward, Redirection, Target};
 use crate::forward::reply_need::ReplyNeed;
+use crate::forward::reply_window::ReplyWindow;
 use crate::shards::contenders::Contender;
 use crate::shards::message;
 use crate::wire::form::ReplyForm;
@@ -58,7 +59,7 @@ impl Client {
         if pending_count >= PENDING_REPLIES_MAX {
             return Err(Event::Reply.into());
         }
-        if spec.is_write() && spec.returns_data(args) {
+        if spec.may_take_data(args) {
             self.await_reply_room(context)?;
         }
         self.require_room_for_foreign_keys(context.output)?;
@@ -148,14 +149,17 @@ impl Client {
             return Err(Event::Reply.into());
         }
         // It would be refused now. But a client that does not read would wait for itself.
-        let waits = lacks_room
+        if lacks_room
             && self.reply_window.expected_bytes() > SHORT_REPLY_BYTES
             && !context.output.has_backlog()
-            && budget.may_await_reply_room(&mut self.transit, context.dispatcher.now().time);
-        match waits {
-            true => Err(Event::Memory.into()),
-            false => Ok(()),
+        {
+            if budget.may_await_reply_room(&mut self.transit, context.dispatcher.now().time) {
+                return Err(Event::Memory.into());
+            }
+            // Its next commands need not wait in vain too.
+            self.reply_window = ReplyWindow::default();
         }
+        Ok(())
     }
 
     /// The user whose rights limit its scripts at other nodes, if any do.

@@ -108,7 +108,7 @@ impl Client {
             "no command overtakes the one that its client waits for"
         );
         self.state.last_command = Some(request.spec.id);
-        if request.spec.only_drains() || request.spec.id == CommandId::EXEC {
+        if request.spec.may_take_data(request.argv.args) || request.spec.id == CommandId::EXEC {
             context.output.has_removed_data = true;
         }
         let attempt = match self.checks.is_restricted {
@@ -147,7 +147,7 @@ impl Client {
     ) -> bool {
         debug_assert!(spec.has_one_key && self.needs_no_checks(context.dispatcher));
         self.state.last_command = Some(spec.id);
-        if spec.only_drains() {
+        if spec.may_take_data(args) {
             context.output.has_removed_data = true;
         }
         let call = Call {

@@ -53,13 +53,15 @@ impl ReplyRoom {
         self.least_mib != FIXED
     }
 
-    /// Shrinks it if it was announced until the time that `revoked_at` returns.
+    /// Shrinks it if it was announced until the time that `revoked_at` returns; true if so.
     #[inline]
-    pub(crate) fn follow(&mut self, revoked_at: impl FnOnce() -> Option<Time>) {
+    pub(crate) fn follow(&mut self, revoked_at: impl FnOnce() -> Option<Time>) -> bool {
         let is_later = |at| low_bits(at).wrapping_sub(self.announced_ms).cast_signed() >= 0;
-        if self.is_revocable() && revoked_at().is_some_and(is_later) {
+        let is_revoked = self.is_revocable() && revoked_at().is_some_and(is_later);
+        if is_revoked {
             *self = Self::fixed(self.least_mib.into());
         }
+        is_revoked
     }
 
     pub(super) fn is_offer(self) -> bool {

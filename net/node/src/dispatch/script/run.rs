@@ -2,7 +2,7 @@
 
 use fulmar_protocol::command::{Eval, ScriptSource};
 use fulmar_script::Script;
-use fulmar_shard::{Now, Outcome, ValueSink};
+use fulmar_shard::{Now, Outcome, SHORT_REPLY_BYTES, ValueSink};
 
 use super::caller::{Caller, SLICE_US_MAX, SLICE_US_MIN, TimeSlice};
 use super::memory::ScriptMemory;
@@ -55,6 +55,9 @@ impl CoreScripts<'_> {
         let slice_us = if was_long { SLICE_US_MIN } else { SLICE_US_MAX };
         let switch = KillSwitch::default();
         let mut memory = ScriptMemory::new(&script, shards);
+        if !reply.can_deliver(SHORT_REPLY_BYTES + 1, 0) {
+            memory.undo.begin_early();
+        }
         let mut caller = Caller {
             memory: &mut memory,
             shards,

@@ -19,7 +19,7 @@ const EXCESS_DIVISOR: usize = 4;
 /// The state of the undo logs in all shards of one script.
 #[derive(Default)]
 pub(super) struct Undo {
-    /// 0 until the script has received stored data.
+    /// 0 until recording begins.
     bytes_max: usize,
     bytes: usize,
     /// All stored data that the script has received.
@@ -33,6 +33,11 @@ pub(super) struct Undo {
 }
 
 impl Undo {
+    /// Records all writes, since even a modest reply would be refused. The first may be the `ZREM` that claims a job.
+    pub(super) fn begin_early(&mut self) {
+        self.bytes_max = BASE_BYTES;
+    }
+
     /// See [`fulmar_script::Host::hold`].
     pub(super) fn hold(&mut self, held_bytes: usize, received_bytes: usize) -> usize {
         self.received_bytes = received_bytes;

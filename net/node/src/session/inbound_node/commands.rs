@@ -52,6 +52,8 @@ pub(super) struct ForwardedCommand {
     request: u32,
     head: ForwardHead,
     room: ReplyRoom,
+    /// Its sender has less room than it had announced.
+    is_revoked: bool,
 }
 
 impl ForwardedCommand {
@@ -81,6 +83,7 @@ impl InboundNodeSession {
             request: forward.request,
             head: forward.head,
             room: self.reply_room,
+            is_revoked: false,
         };
         let mut slices = Slices::new();
         forward.collect(&mut slices);
@@ -185,6 +188,7 @@ impl InboundNodeSession {
             request: assembly.request,
             head: assembly.head,
             room: std::mem::replace(&mut self.reply_room, ReplyRoom::UNLIMITED),
+            is_revoked: false,
         };
         match assembly.refusal {
             Some(Refusal::TooLong) => put_status(
@@ -340,7 +344,8 @@ impl InboundNodeSession {
         {
             return Err(Stop::Close);
         }
-        (forwarded.room).follow(|| self.revoked_at(context.dispatcher.process()));
+        forwarded.is_revoked |=
+            (forwarded.room).follow(|| self.revoked_at(context.dispatcher.process()));
         let (epoch, serving) = (context.dispatcher.epoch(), serving(context));
         let sent_in = Epoch(forwarded.head.fence.epoch);
         match self.dispatch(forwarded, args, context) {
@@ -630,6 +635,10 @@ impl InboundNodeSession {
                 .find(number.into(), "SELECT")?,
         };
         if let Some(commands) = decode_transaction(args) {
+            // Otherwise its first writes could stay although a later reply is refused.
+            if forwarded.is_revoked && commands.iter().any(|args| returns_data(args)) {
+                return Err(fulmar_protocol::CommandError::OutOfMemory.into());
+            }
             // An earlier release also sends commands that change their client.
             let mut client = Client::unlisted(origin, context.dispatcher);
             client.stand_in(origin, false, user);
@@ -702,4 +711,8 @@ fn require_serving(context: &Context<'_, '_>) -> Attempt {
 fn serving(context: &Context<'_, '_>) -> Serving {
     let nodes = context.dispatcher.nodes();
     nodes.map_or(Serving::Outside, |nodes| nodes.shared().serving())
+}
+
+fn returns_data(args: &[&[u8]]) -> bool {
+    lookup(args).is_ok_and(|spec| spec.returns_data(args))
 }
