@@ -266,6 +266,8 @@ impl History {
             write.sender.port == Port::Memcached
                 && write.outcome != Outcome::Done
                 && (other > number || write.may_follow(due))
+                // The node that forwards it may be the full one.
+                && timeline.was_full(&since.clone().through(write.sender.machine))
         };
         let is_excused = excuse(
             Excuse::LateWrite,
@@ -281,10 +283,8 @@ impl History {
         ) || excuse(
             Excuse::LostRange,
             is_gone && timeline.may_be_empty(key, &due.access(), access),
-        ) || excuse(
-            Excuse::FailedStore,
-            is_gone && timeline.was_full(since) && numbered().any(has_failed),
-        ) || excuse(Excuse::OldSnapshot, timeline.may_be_rolled_back(since))
+        ) || excuse(Excuse::FailedStore, is_gone && numbered().any(has_failed))
+            || excuse(Excuse::OldSnapshot, timeline.may_be_rolled_back(since))
             || read.is_at_replica && may_lag(since, read.stale_us, timeline);
         require(is_excused, || {
             let (machine, known_ms) = (read.sender.machine, due.known_at.unwrap_or(0) / MS);
