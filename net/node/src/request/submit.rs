@@ -147,9 +147,6 @@ impl Client {
     ) -> bool {
         debug_assert!(spec.has_one_key && self.needs_no_checks(context.dispatcher));
         self.state.last_command = Some(spec.id);
-        if spec.may_take_data(args) {
-            context.output.has_removed_data = true;
-        }
         let call = Call {
             spec,
             argv: &Argv { args, staged: &[] },

@@ -103,6 +103,11 @@ impl<'i> Pipeline<'i> {
         }
     }
 
+    #[inline(never)]
+    pub(super) fn may_take_data(&self) -> bool {
+        (self.commands.iter()).any(|command| command.spec.may_take_data(self.args(command)))
+    }
+
     /// The shard of its last key.
     #[inline]
     pub(super) fn last_shard(&self) -> Option<ShardIndex> {

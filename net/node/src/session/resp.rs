@@ -5,6 +5,7 @@ use fulmar_commands::table::long_argument;
 use fulmar_engine::Rooms;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::{Decoded, Decoder, Slices, WireError};
+use fulmar_shard::LEASED_BYTES_MIN;
 
 use super::affinity::Affinity;
 use super::incoming_body::IncomingBody;
@@ -112,39 +113,13 @@ impl RespSession {
                     context.dispatcher.note_affinity(context.id, shard);
                 }
             }
-            let mut needs_no_checks = self.client.needs_no_checks(context.dispatcher);
-            for command in pipeline.commands() {
-                if context.output.is_full() {
-                    return Stop::Wait;
-                }
-                *consumed = input.len() - command.bytes_left;
-                let (args, first) = (pipeline.args(command), pipeline.first_key(command));
-                if needs_no_checks
-                    && command.spec.has_one_key
-                    && let Some(first) = first
-                    && self
-                        .client
-                        .try_unchecked((command.spec, args), first, context)
-                {
-                    if context.dispatcher.is_slice_over() {
-                        return Stop::Again;
-                    }
-                    continue;
-                }
-                self.client.is_last_command = command.bytes_left == 0;
-                let request = &mut Request {
-                    spec: command.spec,
-                    argv: Argv { args, staged: &[] },
-                    chains: &mut Vec::new(),
-                    first,
-                    form: self.next_form(),
-                };
-                if let Some(stop) =
-                    stop_after(self.client.submit(request, context), &self.client, context)
-                {
-                    return stop;
-                }
-                needs_no_checks = self.client.needs_no_checks(context.dispatcher);
+            let stop = self.run_pipeline(&pipeline, input.len(), consumed, context);
+            // Unchecked commands don't note this themselves. Less than that is in the socket before it could matter.
+            if context.output.bytes() >= LEASED_BYTES_MIN && pipeline.may_take_data() {
+                context.output.has_removed_data = true;
+            }
+            if let Some(stop) = stop {
+                return stop;
             }
             if pipeline.commands().is_empty()
                 && let Some(stop) = self.decode_step(input, consumed, context)
@@ -154,6 +129,52 @@ impl RespSession {
             steps_count += pipeline.commands().len().max(1);
         }
         Stop::Again
+    }
+
+    /// Executes the commands of a pipeline. If this must stop, returns why.
+    #[inline(always)]
+    fn run_pipeline(
+        &mut self,
+        pipeline: &Pipeline<'_>,
+        input_bytes: usize,
+        consumed: &mut usize,
+        context: &mut Context<'_, '_>,
+    ) -> Option<Stop> {
+        let mut needs_no_checks = self.client.needs_no_checks(context.dispatcher);
+        for command in pipeline.commands() {
+            if context.output.is_full() {
+                return Some(Stop::Wait);
+            }
+            *consumed = input_bytes - command.bytes_left;
+            let (args, first) = (pipeline.args(command), pipeline.first_key(command));
+            if needs_no_checks
+                && command.spec.has_one_key
+                && let Some(first) = first
+                && self
+                    .client
+                    .try_unchecked((command.spec, args), first, context)
+            {
+                if context.dispatcher.is_slice_over() {
+                    return Some(Stop::Again);
+                }
+                continue;
+            }
+            self.client.is_last_command = command.bytes_left == 0;
+            let request = &mut Request {
+                spec: command.spec,
+                argv: Argv { args, staged: &[] },
+                chains: &mut Vec::new(),
+                first,
+                form: self.next_form(),
+            };
+            if let Some(stop) =
+                stop_after(self.client.submit(request, context), &self.client, context)
+            {
+                return Some(stop);
+            }
+            needs_no_checks = self.client.needs_no_checks(context.dispatcher);
+        }
+        None
     }
 
     /// Takes one step in a command that is incomplete, long, inline or wrong.
