@@ -221,9 +221,9 @@ impl Access {
             // A user who stays the same is not sent to other nodes.
             let is_kept =
                 |user: &User| (old.get(user.name())).is_some_and(|one| one.line() == user.line());
-            let mut changed = users.iter().filter(|user| !is_kept(user));
-            changed.try_for_each(|user| self.require_shareable(user))?;
-            *old = users.clone();
+            (users.iter().filter(|user| !is_kept(user)))
+                .try_for_each(|user| self.require_shareable(user))?;
+            *old = users;
             Ok::<_, CommandError>(())
         })?;
         self.save_seen_file();

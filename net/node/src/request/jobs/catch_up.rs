@@ -53,7 +53,8 @@ impl Client {
         let (spec, args, now) = (request.spec, request.argv.args, context.now());
         let is_needed = context.dispatcher.nodes().is_some()
             && now >= context.dispatcher.caught_up_until
-            && (EDITS.contains(&spec.id) || spec.id == CONFIG_SET && sets_password(&args[2..]));
+            && (EDITS.contains(&spec.id)
+                || spec.id == CONFIG_SET && news::sets_parameter(&args[2..], b"requirepass"));
         if is_needed {
             let job = CatchUp {
                 spec,
@@ -67,10 +68,6 @@ impl Client {
         }
         is_needed
     }
-}
-
-fn sets_password(pairs: &[&[u8]]) -> bool {
-    (pairs.iter().step_by(2)).any(|name| name.eq_ignore_ascii_case(b"requirepass"))
 }
 
 /// Whether the node can be expected to reach the other members soon, but does not yet.

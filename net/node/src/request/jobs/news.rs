@@ -132,7 +132,11 @@ fn events_news(
 
 /// Whether these arguments of CONFIG SET select keyspace events.
 pub(crate) fn sets_key_events(pairs: &[&[u8]]) -> bool {
-    (pairs.iter().step_by(2)).any(|name| name.eq_ignore_ascii_case(b"notify-keyspace-events"))
+    sets_parameter(pairs, b"notify-keyspace-events")
+}
+
+pub(super) fn sets_parameter(pairs: &[&[u8]], name: &[u8]) -> bool {
+    (pairs.iter().step_by(2)).any(|one| one.eq_ignore_ascii_case(name))
 }
 
 /// This node's reply to the news of another, unless that is OK.
