@@ -373,11 +373,8 @@ impl Caller<'_, '_, '_> {
             return false;
         }
         let shard = only.map(|(shard, _)| shard);
-        let is_recorded = spec.is_write()
-            && self
-                .memory
-                .undo
-                .begin_write((spec, args), shard, self.shards, self.now);
+        let is_recorded =
+            (self.memory.undo).begin_command((spec, args), only.as_ref(), self.shards, self.now);
         let shards: &mut dyn ShardSet = match &only {
             Some((shard, key)) => {
                 &mut Single::new(self.shards.tokens.shard(*shard), Some(key), &placement)

@@ -3,11 +3,14 @@
 //! Only what a script has received can be lost with its reply. So recording begins when it gets stored data, and the
 //! logs are bounded by how much of that it holds. A command that exceeds the bound by itself is final. So are all
 //! before it, if they have changed or may have copied one of its keys, or exceed the bound together and find no free
-//! memory.
+//! memory. Once data that the script has received is gone for good, all that it stores is final too, since that may be the
+//! only copy.
 
 use fulmar_commands::table::{CommandSpec, Flags};
+use fulmar_engine::Key;
 use fulmar_shard::{Account, Charge, Now, Purpose, Shard, ShardIndex, ShardSet};
 
+use super::read_keys::ReadKeys;
 use crate::dispatch::held_shards::HeldShards;
 
 /// The logs may take this much, and this many times what the script holds.
@@ -24,11 +27,16 @@ pub(super) struct Undo {
     bytes: usize,
     /// All stored data that the script has received.
     received_bytes: usize,
-    /// What it had received at its last storing write, and so the most that it can have copied through Lua.
-    copied_bytes_max: usize,
+    read_keys: ReadKeys,
+    /// It has stored something since it first received data.
+    has_stored: bool,
+    /// The present write changes a key that it has read.
+    changes_read_key: bool,
+    /// Some of what it has received is gone for good.
+    has_only_copy: bool,
     /// The memory for what exceeds the bound. It is not the script's, so that it is free again when the logs are cleared.
     excess: Option<Charge>,
-    /// The logs were cleared, so the script may have the only copy of something.
+    /// Some writes are final, so the script may have the only copy of something.
     pub(super) is_incomplete: bool,
 }
 
@@ -40,29 +48,78 @@ impl Undo {
 
     /// See [`fulmar_script::Host::hold`].
     pub(super) fn hold(&mut self, held_bytes: usize, received_bytes: usize) -> usize {
-        self.received_bytes = received_bytes;
+        if std::mem::replace(&mut self.received_bytes, received_bytes) < received_bytes {
+            self.read_keys.keep();
+        }
         self.bytes_max = self.bytes_max.max(BASE_BYTES + HELD_FACTOR * held_bytes);
         (self.bytes).saturating_sub(self.excess.as_ref().map_or(0, Charge::bytes))
     }
 
-    /// Prepares for a write to one shard, or to any. True if [`end_write`](Self::end_write) must follow.
+    /// Prepares for a command on one key, or on any. True if [`end_write`](Self::end_write) must follow.
     #[inline]
-    pub(super) fn begin_write(
+    pub(super) fn begin_command(
         &mut self,
         (spec, args): (&CommandSpec, &[&[u8]]),
-        only: Option<ShardIndex>,
+        only: Option<&(ShardIndex, Key<'_>)>,
         shards: &mut HeldShards<'_, '_>,
         now: Now,
     ) -> bool {
         let returns_data = spec.returns_data(args);
+        match only {
+            Some((_, key)) => self.note_keys(spec, returns_data, || [key.hash()].into_iter()),
+            None => self.note_keys(spec, returns_data, || {
+                spec.keys_in(args).map(|key| shards.place(key).1.hash())
+            }),
+        }
+        if only.is_none() && returns_data && spec.has_other_keys(args) {
+            self.read_keys.include_all();
+        }
+        spec.is_write()
+            && self.begin_write(
+                (spec, args),
+                returns_data,
+                only.map(|one| one.0),
+                shards,
+                now,
+            )
+    }
+
+    #[inline]
+    fn note_keys<Hashes: Iterator<Item = u64>>(
+        &mut self,
+        spec: &CommandSpec,
+        returns_data: bool,
+        hashes: impl Fn() -> Hashes,
+    ) {
+        if spec.is_write() {
+            self.changes_read_key = self.read_keys.has_any(hashes());
+        }
+        if returns_data {
+            self.read_keys.begin_read(hashes());
+        }
+    }
+
+    #[inline]
+    fn begin_write(
+        &mut self,
+        (spec, args): (&CommandSpec, &[&[u8]]),
+        returns_data: bool,
+        only: Option<ShardIndex>,
+        shards: &mut HeldShards<'_, '_>,
+        now: Now,
+    ) -> bool {
         if self.bytes_max == 0 && !returns_data {
             return false;
         }
         if self.bytes > self.bytes_max.max(BASE_BYTES) && !self.reserve_excess(shards) {
             self.give_up(shards);
         }
-        if spec.flags.contains(Flags::DENY_OOM) {
-            self.copied_bytes_max = self.received_bytes;
+        if spec.flags.contains(Flags::DENY_OOM) && self.received_bytes > 0 {
+            if self.has_only_copy {
+                self.give_up(shards);
+                return false;
+            }
+            self.has_stored = true;
         }
         // A pop removes no more than it has reserved for its reply.
         let room = if returns_data {
@@ -85,8 +142,8 @@ impl Undo {
     }
 
     pub(super) fn end_write(&mut self, only: Option<ShardIndex>, shards: &mut HeldShards<'_, '_>) {
-        // A value that exceeds the bound may have been copied in batches. An undo would then delete the only copy.
-        let mut overlaps = self.copied_bytes_max > self.bytes_max;
+        // If the key was copied through Lua, an undo would delete the only copy.
+        let mut overlaps = self.changes_read_key && self.has_stored;
         let mut has_overflowed = false;
         for_each(only, shards, |shard| {
             let recorded = shard.undo_log.close();
@@ -101,6 +158,8 @@ impl Undo {
         });
         if has_overflowed && overlaps {
             self.give_up(shards);
+        } else if has_overflowed && self.changes_read_key {
+            (self.is_incomplete, self.has_only_copy) = (true, true);
         }
     }
 
@@ -121,7 +180,7 @@ impl Undo {
     }
 
     fn give_up(&mut self, shards: &mut HeldShards<'_, '_>) {
-        self.is_incomplete = true;
+        (self.is_incomplete, self.has_only_copy) = (true, self.received_bytes > 0);
         self.commit(shards);
     }
 
