@@ -4,6 +4,8 @@ use std::sync::atomic::AtomicU64;
 
 use fulmar_commands::acl::User;
 use fulmar_shard::survey::Figure;
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
+use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -14,6 +16,20 @@ use crate::report::overview::{Overview, may_see};
 const PREFIXES_MAX: usize = 20;
 
 type Estimates = Family<[(&'static str, String); 1], Gauge<f64, AtomicU64>>;
+
+/// A family whose name and help are on the page even before it has samples.
+#[derive(Debug)]
+struct Declared(Estimates);
+
+impl EncodeMetric for Declared {
+    fn encode(&self, encoder: MetricEncoder<'_>) -> std::fmt::Result {
+        self.0.encode(encoder)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        self.0.metric_type()
+    }
+}
 
 /// Without a user there are no patterns.
 pub(super) fn register(process: &Process, user: Option<&User>, registry: &mut Registry) {
@@ -65,7 +81,7 @@ pub(super) fn register(process: &Process, user: Option<&User>, registry: &mut Re
                 .get_or_create(&[("prefix", super::label(glob))])
                 .set(figures[figure as usize]);
         }
-        registry.register(name, help, family);
+        registry.register(name, help, Declared(family));
     }
     for (factor, ratio) in overview.curve().step_by(4) {
         curve
@@ -75,6 +91,6 @@ pub(super) fn register(process: &Process, user: Option<&User>, registry: &mut Re
     registry.register(
         "estimated_hit_ratio",
         "Estimated hit ratio if the node's memory were multiplied by the factor in the label memory",
-        curve,
+        Declared(curve),
     );
 }
