@@ -114,6 +114,22 @@ impl<'a> Sort<'a> {
         }
         Ok(sort)
     }
+
+    /// Whether elements stay in their order. A set has none of its own.
+    fn keeps_order_of(&self, kind: CollectionType) -> bool {
+        self.is_unsorted && kind != CollectionType::Set
+    }
+
+    /// The ranks that `LIMIT` leaves of so many elements in ascending order.
+    fn chosen_ranks(&self, len: usize) -> std::ops::Range<usize> {
+        let (offset, count) = self.limit.unwrap_or((0, -1));
+        let start = usize::try_from(offset).unwrap_or(0).min(len);
+        let end = start + usize::try_from(count).unwrap_or(len).min(len - start);
+        match self.is_descending {
+            true => len - end..len - start,
+            false => start..end,
+        }
+    }
 }
 
 impl Item {
@@ -225,15 +241,20 @@ fn elements(
     texts: &mut Texts,
 ) -> Parsed<(Vec<Item>, CollectionType)> {
     let key = call.args[1];
-    let (kind, len, bytes) = match call.keys.entry(key).peek() {
-        None => (CollectionType::List, 0, 0),
+    let (kind, ranks, bytes) = match call.keys.entry(key).peek() {
+        None => (CollectionType::List, 0..0, 0),
         Some(Value::Collection(all))
             if !matches!(all.kind(), CollectionType::Hash | CollectionType::Stream) =>
         {
-            (all.kind(), all.len(), all.bytes_of(0..all.len()))
+            let ranks = match sort.keeps_order_of(all.kind()) {
+                true => sort.chosen_ranks(all.len()),
+                false => 0..all.len(),
+            };
+            (all.kind(), ranks.clone(), all.bytes_of(ranks))
         }
         Some(_) => return Err(CommandError::WrongType),
     };
+    let len = ranks.len();
     call.keys.expect_work(len * (1 + sort.gets.len()))?;
     call.keys.expect_bytes(bytes)?;
     call.keys
@@ -241,7 +262,7 @@ fn elements(
     call.keys.entry(key).read_collection(kind, |_| ())?;
     let mut items = Vec::with_capacity(len);
     texts.0.reserve(bytes);
-    call.keys.visit(key, (0..len, Direction::Forward), |one| {
+    call.keys.visit(key, (ranks, Direction::Forward), |one| {
         items.push(Item {
             name: texts.push(&one.name.bytes()),
             key: 0,
@@ -278,23 +299,21 @@ fn execute(call: &mut Call<'_>, may_store: bool) -> Replied {
             .try_for_each(|item| finder.weigh(item, &sort, &mut texts))?;
         finder.call.keys.pause()?;
     }
-    // A set has no order of its own.
-    if !sort.is_unsorted || kind == CollectionType::Set {
+    let mut chosen = 0..items.len();
+    if !sort.keeps_order_of(kind) {
+        chosen = sort.chosen_ranks(items.len());
         finder.call.keys.sort(
             &mut items,
             #[inline(always)]
             |one, other| one.order(other, &texts),
         )?;
     }
-    let (offset, count) = sort.limit.unwrap_or((0, -1));
-    let chosen =
-        (offset.try_into().unwrap_or(0)..items.len()).take(count.try_into().unwrap_or(usize::MAX));
     let mut values = Vec::with_capacity(chosen.len());
-    for index in chosen {
+    for index in 0..chosen.len() {
         let item = items[if sort.is_descending {
-            items.len() - 1 - index
+            chosen.end - 1 - index
         } else {
-            index
+            chosen.start + index
         }];
         for pattern in &sort.gets {
             values.push(
