@@ -103,8 +103,8 @@ pub(crate) enum Interest {
     Elements(CollectionType),
     /// To read new entries of a stream; with others of the group whose name has this hash.
     Entries(Option<u64>),
-    /// To read the key after its next write, or at this time.
-    Write(Time),
+    /// To read the key after its next write.
+    Write,
 }
 
 impl Interest {
@@ -118,6 +118,8 @@ impl Interest {
 struct Place {
     waiter: Weak<Waiter>,
     interest: Interest,
+    /// It is woken then in any case.
+    due: Time,
     woken_at: Option<Time>,
     /// Its stream has changed since it, or another of its group, has found nothing.
     has_news: bool,
@@ -247,13 +249,11 @@ impl Queue {
                         && place.holds_up(place.interest, now)
                         && group.is_none_or(|group| groups.insert(group))
                 }
-                Interest::Write(end) if place.waiter.strong_count() > 0 => {
-                    is_timed = true;
-                    place.has_news || end <= now
-                }
-                _ => false,
+                Interest::Write => place.has_news,
+                Interest::Elements(_) => false,
             };
-            if is_due {
+            is_timed |= place.due < Time::NEVER && place.waiter.strong_count() > 0;
+            if is_due || place.due <= now {
                 place.wake(now);
             }
         }
@@ -363,13 +363,18 @@ impl Waiters {
             .is_some_and(Queue::is_destination)
     }
 
-    /// A waiter has found nothing. It keeps its place if it has one.
-    pub(crate) fn join(&mut self, waiter: &Arc<Waiter>, key: &Key<'_>, interest: Interest) {
+    /// A waiter has found nothing, and wants to look again when it is `due`. It keeps its place if it has one.
+    pub(crate) fn join(
+        &mut self,
+        waiter: &Arc<Waiter>,
+        key: &Key<'_>,
+        interest: Interest,
+        due: Time,
+    ) {
         self.ring_held_cores();
         let queue = queue_of(&mut self.queues, key);
         queue.has_readers |= interest.is_in_news();
-        if matches!(interest, Interest::Write(_)) && !std::mem::replace(&mut queue.is_listed, true)
-        {
+        if due < Time::NEVER && !std::mem::replace(&mut queue.is_listed, true) {
             self.listed.push(key.hash());
         }
         if let Interest::Entries(Some(_)) = interest {
@@ -382,6 +387,7 @@ impl Waiters {
         let place = Place {
             waiter: Arc::downgrade(waiter),
             interest,
+            due,
             woken_at: None,
             has_news: false,
         };
@@ -415,7 +421,7 @@ impl Waiters {
     }
 
     /// The same after a change that concerns the readers of a stream too.
-    fn tell(&mut self, key: &Key<'_>, cache: &Cache, now: Time) {
+    pub(crate) fn tell(&mut self, key: &Key<'_>, cache: &Cache, now: Time) {
         if let Some(queue) = self.queues.find_mut(key.hash(), |queue| queue.is_of(key)) {
             if matches!(queue.delivery, Delivery::Done) {
                 queue.delivery = Delivery::Open;

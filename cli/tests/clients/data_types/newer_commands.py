@@ -110,6 +110,25 @@ def consumers_that_ask_and_claim(context):
 
 
 @check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def blocked_claimers_take_turns(context):
+    """New entries go to them in the order of their arrival. An entry that XCLAIM makes older goes to one whose idle time it has."""
+    with context.serve() as server, Connection(server.port) as link, contextlib.ExitStack() as stack:
+        link.ok("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
+        workers = [stack.enter_context(Connection(server.port)) for _ in range(12)]
+        for number, worker in enumerate(workers):
+            idle_ms = 60_000 if number == 11 else 600_000
+            if number == 11:
+                for entry in range(1, 10):
+                    link.ok("XADD", "s", entry, "f", "v")
+                equal([one.reply()[0][1][0][0] for one in workers[:9]], [b"%d-0" % entry for entry in range(1, 10)], "their entries")
+            worker.send(encode("XREADGROUP", "GROUP", "g", number, "COUNT", 1, "CLAIM", idle_ms, "BLOCK", 0, "STREAMS", "s", ">"))
+            wait_until(lambda number=number: len(link.ok("XINFO", "CONSUMERS", "s", "g")) > number, 5, "it waits", 0.01)
+        for entry, idle_ms, worker in (1, 59_800, workers[11]), (2, 700_000, workers[9]):
+            link.ok("XCLAIM", "s", "g", 0, 0, entry, "IDLE", idle_ms)
+            equal(worker.reply()[0][1][0][0], b"%d-0" % entry, "the claimed entry")
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
 def scripts_are_tracked_by_what_they_read(context):
     with context.serve() as server, Connection(server.port) as link, Connection(server.port) as other:
         link.ok("HELLO", 3)

@@ -45,7 +45,7 @@ impl Keyspace<'_> {
     /// Has the command executed again when one of these keys has a collection of this type, and must not reply now.
     /// False if it can't wait, as in a transaction.
     pub fn wait_for(&mut self, keys: &[&[u8]], kind: CollectionType) -> bool {
-        self.wait(keys, Interest::Elements(kind), String::new())
+        self.wait(keys, (Interest::Elements(kind), Time::NEVER), String::new())
     }
 
     /// To be called before that, if the command will move its element to this key.
@@ -58,29 +58,38 @@ impl Keyspace<'_> {
     }
 
     /// Like [`wait_for`](Self::wait_for), for new entries of streams, as a reader of its own or of a group. From now on the words of `resolved`
-    /// replace the command's last arguments.
+    /// replace the command's last arguments. A reader that `claims` entries which are idle for some milliseconds also looks again
+    /// when the next one is due.
     pub fn wait_for_entries(
         &mut self,
         keys: &[&[u8]],
         group: Option<&[u8]>,
+        claims: Option<(u64, Time)>,
         resolved: String,
     ) -> bool {
-        let group = group.map(|name| self.shards.place(name).1.hash());
-        self.wait(keys, Interest::Entries(group), resolved)
+        let (idle_ms, due) = claims.unwrap_or((u64::MAX, Time::NEVER));
+        // That one of a group has found nothing says nothing of those with another idle time.
+        let group = group.map(|name| self.shards.place(name).1.hash() ^ idle_ms);
+        self.wait(keys, (Interest::Entries(group), due), resolved)
     }
 
     /// The same until a key is written, at the latest until `end`.
     pub fn wait_for_write(&mut self, keys: &[&[u8]], end: Time) -> bool {
-        self.wait(keys, Interest::Write(end), String::new())
+        self.wait(keys, (Interest::Write, end), String::new())
     }
 
-    fn wait(&mut self, keys: &[&[u8]], interest: Interest, resolved: String) -> bool {
+    fn wait(
+        &mut self,
+        keys: &[&[u8]],
+        (interest, due): (Interest, Time),
+        resolved: String,
+    ) -> bool {
         let Some(waiter) = self.shards.waiter() else {
             return false;
         };
         for key in keys {
             let (shard, key) = self.shards.locate(key);
-            shard.consumers.waiters.join(&waiter, &key, interest);
+            shard.consumers.waiters.join(&waiter, &key, interest, due);
             shard.consumers.refresh();
         }
         // Those before it may not know yet of elements that a failover has brought.
@@ -114,6 +123,12 @@ impl Keyspace<'_> {
             }
             self.wake_next(keys);
         }
+    }
+
+    /// Lets a stream's blocked readers look again, which a change of its groups' records alone does not.
+    pub fn wake_readers(&mut self, key: &[u8]) {
+        let (shard, key) = self.shards.locate(key);
+        (shard.consumers.waiters).tell(&key, &shard.cache, self.now.time);
     }
 
     fn wake_next(&mut self, keys: &[&[u8]]) {

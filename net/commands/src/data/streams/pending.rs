@@ -237,6 +237,9 @@ impl<'a> Claim<'a> {
         } else if claimed.is_empty() {
             read::mark_seen(call, key, call.args[2], self.reader.1)?;
         }
+        if self.delivered_ms < self.now_ms {
+            call.keys.wake_readers(key);
+        }
         Ok(claimed)
     }
 

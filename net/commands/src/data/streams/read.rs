@@ -1,5 +1,7 @@
 //! XREAD and XREADGROUP.
 
+use std::cell::Cell;
+
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::Direction;
 use fulmar_shard::Target;
@@ -48,6 +50,8 @@ struct Read<'a> {
     needs_acknowledgements: bool,
     /// Pending entries that have been idle for this long come before new ones.
     claim_ms: Option<u64>,
+    /// Of the pending entries that it has found too young for that.
+    longest_idle_ms: Cell<u64>,
     blocking: Option<Blocking>,
 }
 
@@ -131,6 +135,7 @@ impl<'a> Read<'a> {
             reader,
             needs_acknowledgements,
             claim_ms,
+            longest_idle_ms: Cell::new(0),
             blocking: timeout_ms.map(|ms| Blocking {
                 keys: first..first + keys.len(),
                 division: Division::None,
@@ -294,10 +299,11 @@ impl<'a> Read<'a> {
         let decode = books::decode_pending(group);
         call.keys
             .visit(key, (ranks, Direction::Forward), |record| {
-                idle.extend(
-                    Some(decode(&record.name.bytes()))
-                        .filter(|one| one.is_idle(idle_ms.cast_signed(), now_ms)),
-                );
+                match decode(&record.name.bytes()) {
+                    one if one.is_idle(idle_ms.cast_signed(), now_ms) => idle.push(one),
+                    one => (self.longest_idle_ms)
+                        .update(|ms| ms.max(now_ms.saturating_sub(one.delivered_ms))),
+                }
                 true
             })?;
         call.keys.sort(&mut idle, |one, other| {
@@ -318,25 +324,16 @@ impl<'a> Read<'a> {
 
     /// Waits for entries; false if that is not possible.
     fn wait(self, call: &mut Call<'_>, resolved: String) -> bool {
-        let (Some(claim_ms), Some(_), now_ms) = (self.claim_ms, &self.blocking, now_ms(call))
-        else {
-            return call.keys.wait_for_entries(
-                self.keys,
-                self.reader.map(|(group, _)| group),
-                resolved,
-            );
-        };
-        let first = Self { count: 1, ..self };
-        let oldest = first
-            .keys
-            .iter()
-            .filter_map(|key| first.oldest_pending(call, key, 0).ok()?.pop());
-        let idle_ms = oldest
-            .map(|one| now_ms.saturating_sub(one.delivered_ms))
-            .max()
-            .unwrap_or(0);
-        let due = Time(call.keys.now().time.0 + claim_ms.saturating_sub(idle_ms));
-        call.keys.wait_for_write(first.keys, due)
+        let claims = self.claim_ms.map(|claim_ms| {
+            let left_ms = claim_ms.saturating_sub(self.longest_idle_ms.get());
+            (
+                claim_ms,
+                Time(call.keys.now().time.0.saturating_add(left_ms)),
+            )
+        });
+        let group = self.reader.map(|(group, _)| group);
+        call.keys
+            .wait_for_entries(self.keys, group, claims, resolved)
     }
 
     /// Notes in a group's records that its consumer gets a part, which is cut short if memory runs out.
