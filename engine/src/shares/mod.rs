@@ -158,23 +158,14 @@ impl Shares {
             .then_some(share)
     }
 
-    /// [`Share::confirmed_since`] of a key: in this database, or without one the earliest in any.
+    /// [`Share::confirmed_since`] of a key.
     #[inline]
-    pub fn confirmed_since(&self, database: Option<Database>, key: &[u8]) -> Option<u64> {
-        let since = |database| self[self.of_key(database, key)].confirmed_since;
-        database.map_or_else(
-            || {
-                (0..DATABASES_COUNT_MAX)
-                    .map(Database)
-                    .filter_map(since)
-                    .min()
-            },
-            since,
-        )
+    pub fn confirmed_since(&self, database: Database, key: &[u8]) -> Option<u64> {
+        self[self.of_key(database, key)].confirmed_since
     }
 
     /// The earliest of all keys with this prefix.
-    pub fn prefix_confirmed_since(&self, database: Option<Database>, prefix: &[u8]) -> Option<u64> {
+    pub fn prefix_confirmed_since(&self, database: Database, prefix: &[u8]) -> Option<u64> {
         let all = self.by_prefix.iter().map(|(other, _)| &other.bytes[..]);
         all.filter(|other| other.starts_with(prefix))
             .chain([prefix])

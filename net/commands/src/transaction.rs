@@ -367,6 +367,11 @@ impl Transaction {
                 .sum::<usize>()
     }
 
+    /// The length of all queued arguments.
+    pub fn arguments_bytes(&self) -> usize {
+        self.queue.bytes.len() + self.queue.staged_bytes
+    }
+
     /// Bytes of its values that are staged in shards.
     pub fn staged_bytes(&self) -> usize {
         self.queue.staged_bytes

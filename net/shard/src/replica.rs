@@ -16,6 +16,7 @@ mod pins;
 mod recent_edits;
 mod replacement;
 mod rollback;
+mod room;
 mod store;
 mod unversioned;
 mod whole;
@@ -325,6 +326,7 @@ impl Shard {
             time: now.time,
             late_ms: 0,
             wishes: RefCell::default(),
+            claim: None,
         };
         // Where nothing can be evicted, an excess would come out of the minimums.
         let can_evict = store.budget.is_none_or(|budget| !budget.keeps_items());

@@ -232,3 +232,17 @@ def a_configured_rule_is_warned_of_during_an_upgrade(context):
     for level, count in (3, 1), (4, 0):
         with Cluster(context, 2, shares=CONFIRMED, format_level=level) as cluster:
             equal([len(node.log_lines("needs format level 4")) for node in cluster.nodes], [count] * 2, f"warnings at level {level}")
+
+
+@check(timeout=60, **ONCE)
+def other_databases_need_no_replica(context):
+    with Cluster(context, 1, layout="whole", share="jobs DB 1 CONFIRM replicas") as cluster, cluster.nodes[0].connect() as link:
+        for number, is_refused in (2, False), (1, True):
+            link.ok("MSET", "copied", 1, "moved", 1)
+            for commands in (
+                [("COPY", "copied", "copy", "DB", number)], [("MOVE", "moved", number)], [("SWAPDB", 3, number)],
+                [("MULTI",), ("SELECT", number), ("SELECT", 99), ("SET", KEY, 1), ("SELECT", 0), ("EXEC",)],
+                [("EVAL", "return redis.call('copy', KEYS[1], KEYS[1], 'db', ARGV[1])", 1, "copied", number)],
+            ):
+                reply = [link.call(*command) for command in commands][-1]
+                equal("NOREPLICAS" in str(reply), is_refused, f"{commands} got {reply}")

@@ -73,6 +73,7 @@ const RESET: u8 = 6;
 const MISSING: u8 = 7;
 const SYNC_RATE: u8 = 8;
 const HAS_FLASH: u8 = 9;
+const ROOMS: u8 = 10;
 
 const FROM_NOTHING: u8 = 0;
 const FROM_SEQ: u8 = 1;
@@ -493,6 +494,10 @@ impl ControlSink for ControlEncoder<'_> {
                 out.put_u8(SYNC_RATE);
                 rate.write(out);
             }
+            Control::Rooms(rooms) => {
+                out.put_u8(ROOMS);
+                rooms.write(out);
+            }
         }
     }
 }
@@ -544,6 +549,7 @@ pub fn decode_control(
         }
         RESET => sink.control(&Control::Reset),
         HAS_FLASH => sink.control(&Control::HasFlash),
+        ROOMS => sink.control(&Control::Rooms(&Field::read(input)?)),
         SYNC_RATE => sink.control(&Control::SyncRate(Field::read(input)?)),
         _ => return Err(ReplicationError::OutOfRange),
     }
@@ -940,6 +946,7 @@ mod tests {
             Control::Reset,
             Control::SyncRate(1 << 40),
             Control::HasFlash,
+            Control::Rooms(&[super::super::Room::FOR_MOVING; 16]),
         ]
     }
 

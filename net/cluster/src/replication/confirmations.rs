@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use super::copy::RangeCopy;
-use super::sender::FollowerSender;
-use super::{Replication, Write};
+use super::sender::{Followed, FollowerSender};
+use super::{Replication, Room, Rooms, Write};
 use crate::topology::{COPIES_MAX, CopyList};
 use crate::{Bug, Epoch, NodeId, Range, RangeSet, ShardIndex, Time, Topology};
 
@@ -71,6 +71,8 @@ pub(super) struct Confirmations {
     returned: Vec<NodeId>,
     /// Since when none of these has been merging.
     pub(super) quiet_since: Option<Time>,
+    /// What this node tells its primaries.
+    pub(super) rooms: Rooms,
 }
 
 /// A range's part.
@@ -167,11 +169,8 @@ impl Replication {
         let place = self.copies.place(range).expect("it is at home here");
         let copy = self.copies.get_mut(range).expect("it is at home here");
         while let Some((write, confirmation)) = copy.confirmations.waiting.front() {
-            let lacks_it = |sender: &FollowerSender| {
-                sender.of_place(place).is_some_and(|one| {
-                    (one.may_take_over || copy.replicas.contains(&sender.core().node))
-                        && !one.has(write.seq, self.epoch)
-                })
+            let lacks_it = |sender| {
+                (copy.awaited_at(sender, place)).is_some_and(|one| !one.has(write.seq, self.epoch))
             };
             if !copy.is_primary() || copy.term != write.term || copy.is_in_branch() {
                 confirmation
@@ -188,6 +187,25 @@ impl Replication {
         // A burst must not leave its memory with each range.
         copy.confirmations.waiting.shrink_to(4);
         self.confirmations.ranges.remove(range);
+    }
+
+    // --- full followers ---
+
+    /// Sets what this core tells its primaries.
+    pub fn set_rooms(&mut self, rooms: Rooms) {
+        self.confirmations.rooms = rooms;
+    }
+
+    /// The least room at the followers that must confirm the writes to a range, in the share at this index of [`Rooms`].
+    pub fn room_at_followers(&self, range: Range, index: usize) -> Room {
+        let Some((place, copy)) = self.copies.place(range).zip(self.copies.get(range)) else {
+            return Room::AMPLE;
+        };
+        let awaited = (self.senders.iter()).filter(|one| copy.awaited_at(one, place).is_some());
+        awaited
+            .map(|one| one.rooms[index])
+            .min()
+            .unwrap_or_default()
     }
 
     // --- missing copies ---
@@ -245,6 +263,12 @@ impl Replication {
 }
 
 impl RangeCopy {
+    /// What a sender knows of this range, if replies wait for its follower.
+    fn awaited_at<'s>(&self, sender: &'s FollowerSender, place: usize) -> Option<&'s Followed> {
+        let is_replica = self.replicas.contains(&sender.core().node);
+        (sender.of_place(place)).filter(|one| one.may_take_over || is_replica)
+    }
+
     fn is_in_branch(&self) -> bool {
         self.branch.is_some() && !Bug::ConfirmsInBranch.is_on()
     }

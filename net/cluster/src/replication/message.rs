@@ -14,6 +14,7 @@
 #![expect(missing_docs, reason = "names that say enough have no comment")]
 
 use super::receipts::Receipt;
+use super::room::Rooms;
 use crate::{Epoch, Incarnation, NodeId, Range, Seq, ShardIndex, Term};
 
 use super::{Effect, EncodedRecency, Fork, ItemHead, Stamp};
@@ -235,6 +236,8 @@ pub enum Control<'a> {
     SyncRate(u64),
     /// The follower has flash, where strings lose their stamps.
     HasFlash,
+    /// What the follower has room for from now on.
+    Rooms(&'a Rooms),
 }
 
 /// What a copy has, as it answers an offer.

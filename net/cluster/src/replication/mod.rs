@@ -17,6 +17,7 @@
 //! | a sole primary's cut arrives | `begin_cut`, before its batches |
 //! | a batch of a primary's core arrives | `begin_batch`, `handle_entry` for each entry, `end_batch` |
 //! | that connection can take bytes | `poll_control`; when it closes, `handle_source_closed` |
+//! | the free memory may have changed | `set_rooms` |
 //! | a message of a merge arrives | `handle_merge` |
 //! | at the turn's end and on every tick | `advance`, `poll_merges` |
 
@@ -37,6 +38,7 @@ mod message;
 mod primaries;
 mod receipts;
 mod restore;
+mod room;
 mod sender;
 mod source;
 mod stamp;
@@ -67,6 +69,7 @@ pub use message::{
 };
 pub use receipts::{Fate, Receipt, Receipts, WriteId};
 pub use restore::SavedCopy;
+pub use room::{Room, Rooms};
 pub use source::Verdict;
 pub use stamp::{Effect, Stamp};
 pub use state::{Counts, Replication, Write};

@@ -41,6 +41,8 @@ impl Replication {
         };
         let source = &mut self.sources[position];
         source.has_flash = store.uses_flash() && self.format_level >= FormatLevel::HOLDS;
+        source.has_confirmed_shares =
+            store.has_confirmed_shares() && self.format_level >= FormatLevel::CONFIRMATIONS;
         let mut is_new = false;
         let verdict = if self.sealed.contains(&header.from.core.node) {
             source.pass_over(header, &mut is_new)
@@ -166,7 +168,10 @@ impl Replication {
         }
         let source = self.sources.iter_mut().find(|one| one.core() == to)?;
         let own = self.own.core.node;
-        let polled = source.poll_messages(own, &mut self.copies, &self.log, &mut self.keys, sink);
+        let rooms =
+            (self.format_level >= FormatLevel::CONFIRMATIONS).then_some(&self.confirmations.rooms);
+        let (copies, keys) = (&mut self.copies, &mut self.keys);
+        let polled = source.poll_messages(own, copies, &self.log, keys, rooms, sink);
         self.counts.divergent_keys += polled.divergent;
         Some(Header {
             epoch: self.epoch,

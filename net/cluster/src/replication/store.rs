@@ -152,6 +152,19 @@ pub trait Store {
     /// So many of those bytes are about to be applied, so that their items can have the memory.
     fn free_held_bytes(&mut self, _bytes: usize) {}
 
+    /// Whether some protected keys have `CONFIRM replicas`.
+    fn has_confirmed_shares(&self) -> bool {
+        false
+    }
+
+    /// Lets the writes until [`end_claim`](Self::end_claim) use all of the reserve, if this is such a key and memory is low.
+    fn claim_reserve(&mut self, _range: Range, _key: &[u8]) -> bool {
+        false
+    }
+
+    /// Ends that.
+    fn end_claim(&mut self) {}
+
     /// The head of a key's live item.
     fn head(&self, range: Range, key: &[u8]) -> Option<ItemHead> {
         let mut head = None;

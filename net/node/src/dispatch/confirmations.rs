@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 
-use fulmar_cluster::replication::{Confirmation, Obstacle};
+use fulmar_cluster::replication::{Confirmation, Obstacle, Room};
 use fulmar_cluster::{Epoch, Range, Time};
-use fulmar_commands::table::{CommandId, Scope};
+use fulmar_commands::table::{CommandId, CommandSpec, Flags, Scope};
 use fulmar_engine::{Database, Shares};
 use fulmar_protocol::CommandError;
 use fulmar_shard::Shard;
@@ -26,16 +26,9 @@ use crate::wire::replies::Replies;
 /// How long a reply waits at most: while no node is busy, and in all.
 const CONFIRMATION_MS_MAX: u64 = 2_500;
 const BUSY_MS_MAX: u64 = 60_000;
-/// While a core's replies take more, each connection has only one of them.
+/// While a core's replies and their writes take more, each connection has only one of them.
 const HELD_BYTES_MAX: usize = 1 << 20;
 
-/// These reach other databases than the selected one.
-const ACROSS_DATABASES: [CommandId; 4] = [
-    CommandId::named("move"),
-    CommandId::named("copy"),
-    CommandId::named("swapdb"),
-    CommandId::named("flushall"),
-];
 /// These are the parts of WATCH, which show and change no value.
 const GUARDS: [CommandId; 4] = [
     CommandId::WATCH,
@@ -54,7 +47,8 @@ pub(crate) struct UnconfirmedReply {
     pub(crate) destination: Destination,
     pub(crate) reply: Replies,
     confirmation: Arc<Confirmation>,
-    is_write: bool,
+    /// The length of its request, if that is a write.
+    written_bytes: Option<usize>,
     /// In milliseconds and in microseconds.
     since: (Time, u64),
     deadline: Time,
@@ -72,6 +66,7 @@ pub(crate) struct Confirmations {
     pub(crate) shares: Option<Arc<Shares>>,
     version: u64,
     pub(crate) replies: Vec<UnconfirmedReply>,
+    /// The length of these, and of their writes.
     held_bytes: usize,
 }
 
@@ -105,18 +100,17 @@ impl Confirmations {
 
 impl UnconfirmedReply {
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.reply.len()
+        size_of::<Self>() + self.reply.len() + self.written_bytes.unwrap_or(0)
     }
 }
 
-/// Adds the ranges in which a command names such keys, in this database or in any.
+/// Adds the ranges in which a command names such keys of a database.
 pub(crate) fn add_confirmed(
     (spec, args): Command<'_>,
-    database: Option<Database>,
+    database: Database,
     shares: &Shares,
     ranges: &mut ConfirmedRanges,
 ) {
-    let database = database.filter(|_| !ACROSS_DATABASES.contains(&spec.id));
     if spec.id == CommandId::CLUSTER_DELSTEP {
         let prefix = args[6]
             .split(|byte| b"*?[\\".contains(byte))
@@ -186,6 +180,40 @@ pub(crate) fn admit_confirmed(
     })
 }
 
+/// The least room that the replicas have for those of these keys that need confirmation.
+pub(crate) fn room_at_replicas<'k>(
+    keys: impl Iterator<Item = &'k [u8]>,
+    (database, shares): (Database, &Shares),
+    tokens: &mut Tokens<'_>,
+    process: &Process,
+) -> Room {
+    let rooms = keys.filter_map(|key| {
+        let (share, range) = (shares.of_key(database, key), Range::of(key));
+        let home = process.homes.home(range);
+        (shares[share].confirmed_since.is_some() && tokens.holds(home))
+            .then(|| tokens.shard(home).room_at_replicas(range, share, shares))
+    });
+    rooms.min().unwrap_or_default()
+}
+
+/// About the length of the node's writes that its replicas have yet to confirm.
+pub(crate) fn unconfirmed_bytes(process: &Process) -> usize {
+    let all = process
+        .cores
+        .iter()
+        .map(|core| core.counters.unconfirmed_bytes.get());
+    usize::try_from(all.sum::<u64>()).expect("64 bits")
+}
+
+/// The room that a command needs at a replica, whatever its length.
+pub(crate) fn room_needed_by(spec: &CommandSpec) -> Room {
+    match spec.flags.contains(Flags::DENY_OOM) {
+        true if spec.moves_element() => Room::FOR_MOVING,
+        true => Room::FOR_STORING,
+        false => Room::FOR_DRAINING,
+    }
+}
+
 fn lacks_quorum(process: &Process) -> bool {
     process
         .cluster
@@ -222,7 +250,7 @@ impl Dispatcher<'_> {
     pub(crate) fn hold_until_confirmed(
         &mut self,
         (destination, reply): (Destination, Replies),
-        (confirmation, is_write): (Arc<Confirmation>, bool),
+        (confirmation, written_bytes): (Arc<Confirmation>, Option<usize>),
         is_passed: bool,
     ) {
         let now = self.now().cluster_time();
@@ -235,7 +263,7 @@ impl Dispatcher<'_> {
             destination,
             reply,
             confirmation,
-            is_write,
+            written_bytes,
             since,
             deadline: now.plus_ms(CONFIRMATION_MS_MAX),
             is_passed,
@@ -244,6 +272,11 @@ impl Dispatcher<'_> {
         };
         self.confirmations.held_bytes += held.bytes();
         self.confirmations.replies.push(held);
+        self.publish_held_bytes();
+    }
+
+    fn publish_held_bytes(&self) {
+        (self.counters().unconfirmed_bytes).set(self.confirmations.held_bytes as u64);
     }
 
     /// Passes what the core's own shard has heard from its replicas to the cores that hold the replies.
@@ -288,7 +321,7 @@ impl Dispatcher<'_> {
                 counts.failed_count += 1;
                 self.cleanups
                     .release(std::mem::take(&mut one.reply).take_leases());
-                let error = if one.is_write {
+                let error = if one.written_bytes.is_some() {
                     CommandError::OutcomeUnknown
                 } else {
                     CommandError::TryAgain
@@ -298,6 +331,7 @@ impl Dispatcher<'_> {
                 });
             }
         }
+        self.publish_held_bytes();
         settled
     }
 }

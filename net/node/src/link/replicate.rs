@@ -66,6 +66,7 @@ pub(crate) fn replicate(
         && shard.poll_merges(now, &mut |header, message| {
             send_merge((header, message), (links, bytes_max), now.cluster_time())
         });
+    shard.measure_rooms();
     let replicated = shard.replicate(now, |replication, store| {
         end_sessions(replication, store, broken);
         let time = now.cluster_time();

@@ -3,16 +3,24 @@
 //! It runs on its client's core, unsplit and without further jobs. So its reply is made here or by a long command.
 
 use fulmar_cluster::Range;
+use fulmar_cluster::replication::Room;
 use fulmar_commands::table::{CommandId, Handler, Scope};
-use fulmar_shard::{Access, Bug};
+use fulmar_engine::Database;
+use fulmar_protocol::CommandError;
+use fulmar_shard::{Access, Bug, UNASKED_BYTES_MAX};
 
 use super::execute::route_of;
 use super::{Client, Context, Request};
 use crate::dispatch::Dispatcher;
-use crate::dispatch::confirmations::{ConfirmedRanges, add_confirmed, admit_confirmed};
+use crate::dispatch::confirmations::{
+    ConfirmedRanges, add_confirmed, admit_confirmed, room_at_replicas, room_needed_by,
+    unconfirmed_bytes,
+};
+use crate::dispatch::databases::{selected_by, used_by};
 use crate::dispatch::halt::{Attempt, Event};
+use crate::dispatch::prepare::Command;
 use crate::forward::forwards::{Destination, Target};
-use crate::forward::gather::SELECT;
+use crate::process::Process;
 
 impl Client {
     /// `None` for any other request. Neither replicas nor hot copies answer such a one.
@@ -41,26 +49,94 @@ impl Client {
         request: &Request<'_, '_>,
         dispatcher: &Dispatcher<'_>,
     ) -> ConfirmedRanges {
-        let (mut ranges, mut database) = (ConfirmedRanges::new(), Some(self.state.database));
-        match &dispatcher.confirmations.shares {
-            _ if Bug::ShowsUnconfirmed.is_on() && !self.writes_with(request) => {}
-            Some(shares) if request.spec.id == CommandId::EXEC => {
-                for (spec, args) in self.transaction.commands() {
-                    database.take_if(|_| spec.id == SELECT);
-                    add_confirmed((spec, &args), database, shares, &mut ranges);
-                }
-            }
-            Some(shares) if request.spec.is_on_data() => {
-                add_confirmed(
-                    (request.spec, request.argv.args),
-                    database,
-                    shares,
-                    &mut ranges,
-                );
-            }
-            _ => {}
+        let mut ranges = ConfirmedRanges::new();
+        if let Some(shares) = &dispatcher.confirmations.shares
+            && (!Bug::ShowsUnconfirmed.is_on() || self.writes_with(request))
+        {
+            self.for_each_use(request, dispatcher.process(), |command, database| {
+                add_confirmed(command, database, shares, &mut ranges);
+            });
         }
         ranges
+    }
+
+    /// Visits each command of a request with each database that it may use.
+    fn for_each_use(
+        &self,
+        request: &Request<'_, '_>,
+        process: &Process,
+        mut visit: impl FnMut(Command<'_>, Database),
+    ) {
+        let (mut selected, all) = (self.state.database, process.databases());
+        let mut visit_uses = |command: Command<'_>| {
+            selected = selected_by(command, all).unwrap_or(selected);
+            for database in used_by(command, selected, all) {
+                visit(command, database);
+            }
+        };
+        if request.spec.id == CommandId::EXEC {
+            (self.transaction.commands()).for_each(|(spec, args)| visit_uses((spec, &args)));
+        } else if request.spec.is_on_data() {
+            visit_uses((request.spec, request.argv.args));
+        }
+    }
+
+    /// Refuses a write for which a replica has no room.
+    fn admit_at_replicas(
+        &self,
+        request: &Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let process = context.dispatcher.process();
+        let Some(shares) = &context.dispatcher.confirmations.shares else {
+            return Ok(());
+        };
+        let mut writes = (self.transaction.commands()).filter(|(spec, _)| spec.is_write());
+        let has_several_writes = writes.nth(1).is_some();
+        let (mut room, mut needed) = (Room::AMPLE, Room::FOR_DRAINING);
+        self.for_each_use(request, process, |(spec, args), database| {
+            let is_script = spec.scope == Scope::Script;
+            if spec.is_write() && (is_script || !spec.only_drains()) {
+                let keys = spec.stored_keys_in(args);
+                room = room.min(room_at_replicas(
+                    keys,
+                    (database, shares),
+                    context.tokens,
+                    process,
+                ));
+                needed = needed.max(match is_script {
+                    true if has_several_writes => Room::FOR_STORING,
+                    // Its first write decides.
+                    true => Room::FOR_DRAINING,
+                    false => room_needed_by(spec),
+                });
+            }
+        });
+        let bytes = self.bytes_of(request);
+        if room >= Room::FOR_STORING {
+            needed = Room::for_bytes(bytes);
+        }
+        if room < needed {
+            Err(CommandError::OutOfMemory.into())
+        } else if bytes > UNASKED_BYTES_MAX
+            && (Room::FOR_STORING..Room::for_bytes(bytes + unconfirmed_bytes(process)))
+                .contains(&room)
+        {
+            // The replica has not counted the writes that are on their way.
+            Err(Event::Cluster.into())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// About the length of a request, or of the transaction that it executes.
+    fn bytes_of(&self, request: &Request<'_, '_>) -> usize {
+        match request.spec.id {
+            CommandId::EXEC => self.transaction.arguments_bytes(),
+            _ => (0..request.argv.args.len())
+                .map(|at| request.argv.bytes_count(at))
+                .sum(),
+        }
     }
 
     /// Whether it may be about such keys without naming them.
@@ -96,7 +172,8 @@ impl Client {
             Handler::Server(parse) => Some(parse(request.argv.args)?),
             Handler::Data(_) | Handler::Script => None,
         };
-        let (start, is_write) = (context.output.writer().len(), self.writes_with(request));
+        let start = context.output.writer().len();
+        let written_bytes = self.writes_with(request).then(|| self.bytes_of(request));
         self.confirmed = Some(ranges);
         let attempt = self.execute_on_held(
             request,
@@ -122,7 +199,7 @@ impl Client {
             };
             context.dispatcher.hold_until_confirmed(
                 (destination, reply),
-                (confirmation, is_write),
+                (confirmation, written_bytes),
                 is_passed,
             );
         }
@@ -159,6 +236,10 @@ impl Client {
             Err(_) if is_optional => ranges.clear(),
             admitted => admitted?,
         }
+        if is_write && !ranges.is_empty() {
+            self.admit_at_replicas(request, context)?;
+        }
+        let ranges = self.confirmed.get_or_insert_default();
         if request.spec.has_one_key
             && let [(range, _)] = ranges[..]
         {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use fulmar_cluster::replication::Room;
 use fulmar_engine::limits::PAGE_BYTES;
-use fulmar_engine::{Cache, ShareId, ShareSet, Time};
+use fulmar_engine::{Cache, Share, ShareId, ShareSet, Time};
 
 use super::room::PAGES_PER_STEP;
 use super::{Account, Budget, Charge, Claim, Held, Shortage, Transit};
@@ -135,6 +136,10 @@ pub fn share_reserve_bytes(bytes_max: usize, limit: usize) -> usize {
 
 fn bounded_reserve(bytes: usize, limit: usize) -> usize {
     bytes.clamp(RESERVE_BYTES.0, RESERVE_BYTES.1).min(limit / 8)
+}
+
+fn sum(of_shards: &[AtomicUsize]) -> usize {
+    of_shards.iter().map(|bytes| bytes.load(Relaxed)).sum()
 }
 
 /// Why a connection does not get memory now.
@@ -298,7 +303,6 @@ impl Budget {
 
     /// What would be available after evicting at most so much, going by the last tick.
     fn obtainable_bytes(&self, evicted_max: usize) -> isize {
-        let sum = |all: &[AtomicUsize]| all.iter().map(|bytes| bytes.load(Relaxed)).sum::<usize>();
         let evictable = if self.has_reserve() {
             sum(&self.evictable)
         } else {
@@ -682,6 +686,49 @@ impl Budget {
         self.may_refuse(shares)
             && self.make_room(least, PAGES_PER_STEP, held) == Err(Shortage::Full)
             || !self.is_claimed(held) && !self.admits(Writes::Storing(0), shares, held)
+    }
+
+    /// What the primaries may write to a share, whose policy `may_evict` some of its keys. Their stores end where the reserve
+    /// begins, since more are on their way.
+    pub(crate) fn room_as_replica(
+        &self,
+        (share, limits): (ShareId, &Share),
+        may_evict: bool,
+        held: &mut dyn Held,
+    ) -> Room {
+        // Where the node can evict, replicated writes exceed the maximums.
+        let shares = ShareSet::from_iter(self.keeps_items().then_some(share));
+        let mut fits = |used_max, writes| {
+            !self.needs_more_reserve(used_max, held) && self.admits(writes, shares, held)
+        };
+        let half_bytes = limits.reserve_bytes / 2;
+        if !self.is_full() || fits(0, Writes::Storing(half_bytes)) {
+            let mut free = self.obtainable_bytes(self.limit()) - self.middle_of_reserve();
+            if shares.contains(share) && !may_evict {
+                free = free.min(self.room_in(share).saturating_add_unsigned(half_bytes));
+            }
+            Room::of_free(free.max(0).unsigned_abs().max(UNASKED_BYTES_MAX))
+        } else if fits(self.reserve_bytes() / 4 * 3, Writes::Freeing(0)) {
+            Room::FOR_MOVING
+        } else {
+            Room::FOR_DRAINING
+        }
+    }
+
+    /// Whether the items take more of the reserve than this, and can't give it back.
+    fn needs_more_reserve(&self, used_max: usize, held: &mut dyn Held) -> bool {
+        let least = -(used_max + self.passing_bytes()).cast_signed();
+        self.available() < least
+            && !self.awaits_flash(held)
+            && match self.make_room(least, PAGES_PER_STEP, held) {
+                Ok(()) | Err(Shortage::Shrinking) => false,
+                Err(Shortage::Busy) => {
+                    self.available()
+                        .saturating_add_unsigned(sum(&self.evictable))
+                        < least
+                }
+                Err(Shortage::Full) => true,
+            }
     }
 
     /// Whether the items alone take more than the present writes of a shard may use, and can give nothing back now.

@@ -22,6 +22,8 @@ pub(super) struct Division {
     usage: Usage,
     /// Those that have a maximum, and whose policies keep items.
     refusing: AtomicU16,
+    /// Those that have `CONFIRM replicas`, and whose policies keep items.
+    confirmed: AtomicU16,
     maximums: [AtomicUsize; SHARES_MAX],
     claimed: [AtomicUsize; SHARES_MAX],
     pub(super) has_minimums: AtomicBool,
@@ -36,6 +38,7 @@ impl Division {
             usage: shares.usage().clone(),
             shares: Mutex::new(Arc::new(shares)),
             refusing: AtomicU16::new(0),
+            confirmed: AtomicU16::new(0),
             maximums: std::array::from_fn(|_| AtomicUsize::new(usize::MAX)),
             claimed: Default::default(),
             has_minimums: AtomicBool::new(false),
@@ -96,6 +99,10 @@ impl Budget {
         shares
             .iter()
             .for_each(|(id, share)| division.maximums[id.index()].store(share.bytes_max, Relaxed));
+        let confirmed: ShareSet = (keeping.clone())
+            .filter_map(|(id, share)| share.confirmed_since.and(Some(id)))
+            .collect();
+        division.confirmed.store(confirmed.0, Relaxed);
         let refusing: ShareSet = keeping
             .filter(|(_, share)| share.bytes_max < usize::MAX)
             .map(|(id, _)| id)
@@ -168,6 +175,12 @@ impl Budget {
     #[inline]
     pub fn has_refusing_shares(&self) -> bool {
         self.division.refusing.load(Relaxed) != 0
+    }
+
+    /// The protected shares that have `CONFIRM replicas`.
+    #[inline]
+    pub(crate) fn confirmed_shares(&self) -> ShareSet {
+        ShareSet(self.division.confirmed.load(Relaxed))
     }
 
     /// Whether each of these shares has room for the writes, after it has made what room it can.

@@ -25,7 +25,7 @@ use crate::memory::HeldChanges;
 use crate::prefetch::{PREFETCH_KEYS_MAX, prefetch_range};
 use crate::transfer::attributes::Encoded;
 use crate::transfer::{Assembler, ItemRecord, ValueCursor};
-use crate::{Budget, Cause, Change, Effect, ShardIndex};
+use crate::{Budget, Cause, Change, Claim, Effect, ShardIndex};
 
 /// A walk goes through a range's databases in the order of their labels. Its cursor has the label from this bit on.
 const LABEL_SHIFT: u32 = 56;
@@ -54,6 +54,7 @@ pub struct ShardStore<'s> {
     /// shorter by this.
     pub late_ms: u64,
     pub(super) wishes: RefCell<Vec<Wish>>,
+    pub(super) claim: Option<Claim>,
 }
 
 impl ShardStore<'_> {
@@ -274,6 +275,18 @@ impl Store for ShardStore<'_> {
 
     fn free_held_bytes(&mut self, bytes: usize) {
         self.held_changes.free(bytes);
+    }
+
+    fn has_confirmed_shares(&self) -> bool {
+        (self.budget).is_some_and(|budget| budget.confirmed_shares().0 != 0)
+    }
+
+    fn claim_reserve(&mut self, range: Range, key: &[u8]) -> bool {
+        self.claim_if_confirmed(&self.key(range, key))
+    }
+
+    fn end_claim(&mut self) {
+        self.claim = None;
     }
 
     fn read_old(

@@ -35,12 +35,13 @@ use std::collections::VecDeque;
 use super::copies::Copies;
 use super::limits::{ACKS_CHECKED_MS, OFFER_RETRY_MS, OFFERS_CHECKED_MS, STALL_MS};
 use super::merge::RecordCursor;
-use super::{Address, Log, LogOffset, RemoteCore};
+use super::{Address, Log, LogOffset, RemoteCore, Rooms};
 use crate::RangeSet;
 use crate::{Epoch, Range, Term, Time};
 
 pub(super) use batch::SendContext;
-use followed::{Followed, Pending, Stage};
+pub(super) use followed::Followed;
+use followed::{Pending, Stage};
 use full_sync::Walk;
 pub(super) use sync_permit::SyncPermit;
 use transfers::Transfers;
@@ -97,6 +98,7 @@ pub(super) struct FollowerSender {
     sync_rate_max: u64,
     /// The follower has said so.
     pub(super) has_flash: bool,
+    pub(super) rooms: Rooms,
     is_catching_up: bool,
     /// All ranges are known to be in the stage `Following`, which spares each cut a pass over them.
     follows_all: bool,
@@ -175,6 +177,7 @@ impl FollowerSender {
             wants_sync: false,
             sync_rate_max: u64::MAX,
             has_flash: false,
+            rooms: Rooms::default(),
             is_catching_up: false,
             follows_all: false,
             split: None,

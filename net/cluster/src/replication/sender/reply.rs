@@ -71,6 +71,7 @@ impl FollowerSender {
             }
             Control::SyncRate(rate) => self.sync_rate_max = rate.max(SYNC_RATE_MIN),
             Control::HasFlash => self.has_flash = true,
+            Control::Rooms(rooms) => self.rooms = *rooms,
             // The caller numbers the sessions, and begins a new one.
             Control::Reset => {}
         }

@@ -202,9 +202,29 @@ impl Source {
         recency: Option<EncodedRecency>,
         context: &mut ApplyContext<'_>,
     ) {
+        let has_claim = self.has_confirmed_shares && self.claim_reserve(entry, context);
         if self.change(entry, recency, context).is_err() {
             self.break_session();
         }
+        if has_claim {
+            context.store.end_claim();
+        }
+    }
+
+    /// See [`Store::claim_reserve`]. A full sync gets no claim, since no primary would stop it in time.
+    #[inline(never)]
+    fn claim_reserve(&self, entry: &Entry<'_>, context: &mut ApplyContext<'_>) -> bool {
+        let key = match entry.kind {
+            EntryKind::Set { key, .. }
+            | EntryKind::SetCollection { key, .. }
+            | EntryKind::Edit { key, .. } => Some(key),
+            EntryKind::ValuePart { lane, .. }
+            | EntryKind::ValueEdit { lane, .. }
+            | EntryKind::ValueEnd { lane, .. } => self.stages.key(lane),
+            _ => None,
+        };
+        let is_filling = (context.copies.get(entry.range)).is_some_and(RangeCopy::is_filling);
+        key.is_some_and(|key| !is_filling && context.store.claim_reserve(entry.range, key))
     }
 
     #[inline(always)]

@@ -7,7 +7,7 @@ use crate::replication::copies::Copies;
 use crate::replication::copy::{Answer, RangeCopy};
 use crate::replication::key_set::KeySet;
 use crate::replication::limits::ACK_POSITIONS_MAX;
-use crate::replication::{Control, ControlSink, CopyPosition, Log};
+use crate::replication::{Control, ControlSink, CopyPosition, Log, Rooms};
 use crate::{NodeId, Range, RangeSet};
 
 /// The result of polling for messages.
@@ -55,6 +55,7 @@ impl Source {
         copies: &mut Copies,
         log: &Log,
         keys: &mut KeySet,
+        rooms: Option<&Rooms>,
         sink: &mut dyn ControlSink,
     ) -> Polled {
         let mut polled = Polled {
@@ -80,6 +81,9 @@ impl Source {
         if !self.answers.is_empty() {
             self.send_answers(copies, &mut sink);
         }
+        if let Some(rooms) = rooms {
+            self.tell_rooms(*rooms, &mut sink);
+        }
         if sink.count == 0 && self.acked_number < self.number {
             sink.control(&Control::Ack { positions: &[] });
         }
@@ -95,6 +99,17 @@ impl Source {
             polled.number = Some(self.number);
         }
         polled
+    }
+
+    fn tell_rooms(&mut self, mut rooms: Rooms, sink: &mut Counting<'_>) {
+        if let Some(told) =
+            (self.told_rooms).filter(|told| *told != rooms && self.missing.has_made_room())
+        {
+            rooms = std::array::from_fn(|index| rooms[index].min(told[index]));
+        }
+        if self.told_rooms.replace(rooms) != Some(rooms) {
+            sink.control(&Control::Rooms(&rooms));
+        }
     }
 
     fn send_answers(&mut self, copies: &mut Copies, sink: &mut Counting<'_>) {
@@ -179,7 +194,14 @@ mod tests {
         let (log, mut keys) = (Log::new(1 << 20, 60_000), KeySet::new());
         let mut acknowledged = Acknowledged::default();
         for count in [ACK_POSITIONS_MAX, ranges.len(), ranges.len()] {
-            source.poll_messages(NodeId(2), &mut copies, &log, &mut keys, &mut acknowledged);
+            source.poll_messages(
+                NodeId(2),
+                &mut copies,
+                &log,
+                &mut keys,
+                None,
+                &mut acknowledged,
+            );
             assert_eq!(acknowledged.0, ranges[..count]);
         }
     }

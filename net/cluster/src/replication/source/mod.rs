@@ -16,7 +16,7 @@ mod rewind;
 mod stages;
 
 use super::copies::Copies;
-use super::{Address, Header, RemoteCore, Store};
+use super::{Address, Header, RemoteCore, Rooms, Store};
 use crate::{Range, RangeSet, Term, Time};
 
 pub(super) use apply::ApplyContext;
@@ -58,6 +58,9 @@ pub(super) struct Source {
     /// Whether this node has flash and may say so, and whether it has said so in this session.
     pub(super) has_flash: bool,
     is_flash_told: bool,
+    /// Whether this node has protected shares with `CONFIRM replicas`, and what it has said of their room in this session.
+    pub(super) has_confirmed_shares: bool,
+    told_rooms: Option<Rooms>,
     /// Something is missing in this session, so nothing more of it is applied.
     is_broken: bool,
     refusals: Vec<(Range, Term)>,
@@ -111,6 +114,8 @@ impl Source {
             new_sync_rate: None,
             has_flash: false,
             is_flash_told: false,
+            has_confirmed_shares: false,
+            told_rooms: None,
             is_broken: false,
             refusals: Vec::new(),
             stages: Stages::default(),
@@ -179,6 +184,7 @@ impl Source {
             0
         };
         (self.is_reset_due, self.is_broken, self.is_flash_told) = (false, false, false);
+        self.told_rooms = None;
         self.refusals.clear();
         self.changes = Vec::new();
         self.missing.begin_session();

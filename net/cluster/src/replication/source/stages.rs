@@ -68,6 +68,11 @@ impl Stages {
         });
     }
 
+    /// The key of a lane's value.
+    pub(super) fn key(&self, lane: Lane) -> Option<&[u8]> {
+        Some(&self.0[lane.index()].as_ref()?.key)
+    }
+
     /// Takes a lane's value out, and puts another in.
     pub(super) fn replace(&mut self, lane: Lane, value: Option<Staged>) -> Option<Staged> {
         std::mem::replace(&mut self.0[lane.index()], value)

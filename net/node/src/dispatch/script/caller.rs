@@ -21,6 +21,7 @@ use crate::client::state::refusal;
 use crate::cluster::map::endpoint::Endpoint;
 use crate::cluster::view::Owner;
 use crate::dispatch::confirmations::{ConfirmedRanges, add_confirmed, admit_confirmed};
+use crate::dispatch::databases::used_by;
 use crate::dispatch::fiber::Fiber;
 use crate::dispatch::held_shards::{HeldShards, serves};
 use crate::dispatch::leases::for_each_written;
@@ -306,7 +307,9 @@ impl Caller<'_, '_, '_> {
         shares: &fulmar_engine::Shares,
     ) -> Result<(), CommandError> {
         let (process, mut ranges) = (self.shards.publisher.process, ConfirmedRanges::new());
-        add_confirmed(command, Some(self.shards.database), shares, &mut ranges);
+        for database in used_by(command, self.shards.database, self.shards.databases) {
+            add_confirmed(command, database, shares, &mut ranges);
+        }
         // Clients would take the bare error to mean that nothing of the script was executed.
         admit_confirmed(
             &mut ranges,
@@ -319,6 +322,8 @@ impl Caller<'_, '_, '_> {
                 "ERR Script can't use a key of a share with CONFIRM: {error}"
             ))
         })?;
+        let keys = command.0.stored_keys_in(command.1);
+        self.memory.ask_replicas(keys, shares, self.shards);
         for (range, _) in ranges {
             let used = &mut self
                 .shards

@@ -1,13 +1,15 @@
 //! A running script's part of the memory budget: for its own data, and for what it writes.
 
+use fulmar_cluster::replication::Room;
 use fulmar_commands::table::{CommandSpec, Flags};
-use fulmar_engine::ShareSet;
+use fulmar_engine::{ShareSet, Shares};
 use fulmar_protocol::CommandError;
 use fulmar_script::{Digest, Script, names_storing_command};
 use fulmar_shard::{Account, Charge, Claim, Purpose, ShardIndex, ShardSet, Writes};
 
 use super::room::ScriptRoom;
 use super::undo::Undo;
+use crate::dispatch::confirmations::{room_at_replicas, room_needed_by};
 use crate::dispatch::held_shards::HeldShards;
 use crate::dispatch::room::{LARGE_BYTES, bytes_of};
 
@@ -27,6 +29,8 @@ pub(super) struct ScriptMemory {
     shares: ShareSet,
     /// Set by its first write.
     claim: Option<Claim>,
+    /// Until its first write: the least room that replicas have for its keys with `CONFIRM replicas`.
+    replica_room: Option<Room>,
 }
 
 impl ScriptMemory {
@@ -43,7 +47,7 @@ impl ScriptMemory {
             }
             charge
         });
-        Self {
+        let mut memory = Self {
             input_bytes: if budget.needs_claims() {
                 budget.bytes_to_store(lengths)
             } else {
@@ -56,7 +60,25 @@ impl ScriptMemory {
             undo: Undo::default(),
             room: ScriptRoom::default(),
             claim: None,
+            replica_room: Some(Room::AMPLE),
+        };
+        if let Some(shares) = process.confirmed_shares() {
+            memory.ask_replicas(script.keys.iter().copied(), &shares, shards);
         }
+        memory
+    }
+
+    /// Lets the room that replicas have for these keys decide on its first write too.
+    #[inline(never)]
+    pub(super) fn ask_replicas<'k>(
+        &mut self,
+        keys: impl Iterator<Item = &'k [u8]>,
+        shares: &Shares,
+        shards: &mut HeldShards<'_, '_>,
+    ) {
+        let (place, process) = ((shards.database, shares), shards.publisher.process);
+        self.replica_room = (self.replica_room)
+            .map(|room| room.min(room_at_replicas(keys, place, shards.tokens, process)));
     }
 
     pub(super) fn is_large(&self) -> bool {
@@ -118,6 +140,10 @@ impl ScriptMemory {
         if !budget.needs_claims() {
             return Ok(());
         }
+        if (self.replica_room).is_some_and(|room| !self.fits_replicas(room, spec, shards)) {
+            return Err(CommandError::OutOfMemory);
+        }
+        self.replica_room = None;
         let shares = ShareSet(self.shares.0 | shards.shares_of(&mut spec.keys_in(args)).0);
         if self.claim.is_some() && shares == self.shares || !budget.may_refuse(shares) {
             return Ok(());
@@ -141,15 +167,23 @@ impl ScriptMemory {
                     .then(|| claim(Writes::Freeing(self.input_bytes), shards))?
                     .or_else(|| {
                         // Draining must always work, since it is the way out.
-                        let only_drains =
-                            self.has_text(shards, |text| !names_storing_command(text));
-                        only_drains.then(|| claim(Writes::Draining, shards))?
+                        (self.has_text(shards, only_drains))
+                            .then(|| claim(Writes::Draining, shards))?
                     })
             });
         self.claim
             .get_or_insert(granted.ok_or(CommandError::OutOfMemory)?);
         self.shares = shares;
         Ok(())
+    }
+
+    /// Whether it may begin to write with this command, by the same rules as for the node's own memory.
+    fn fits_replicas(&self, room: Room, spec: &CommandSpec, shards: &HeldShards<'_, '_>) -> bool {
+        match room {
+            Room::FOR_MOVING => room_needed_by(spec) <= room || self.has_text(shards, allows_oom),
+            Room::FOR_DRAINING => self.has_text(shards, only_drains),
+            _ => true,
+        }
     }
 
     /// Whether the text of the script, or of its library, is of some kind.
@@ -165,6 +199,10 @@ impl ScriptMemory {
             .or_else(|| Some(&libraries.library_of(self.digest)?.text));
         text.is_some_and(is_so)
     }
+}
+
+fn only_drains(text: &[u8]) -> bool {
+    !names_storing_command(text)
 }
 
 /// Whether a script, or some function of a library, has the flag `allow-oom`.

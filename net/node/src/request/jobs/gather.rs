@@ -11,7 +11,6 @@ use fulmar_commands::server::{ClientCommand, ConnectionCommand, ScriptCommand};
 use fulmar_commands::table::{CommandId, Handler, Keys, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
-use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::resp::Encoder;
 use fulmar_shard::{Bug, Outcome};
 use fulmar_shard::{Database, Databases};
@@ -20,10 +19,11 @@ use super::retry::Retry;
 use super::watching::{Guards, Sequel};
 use crate::client::state::ClientState;
 use crate::cluster::route::ClusterRoute;
+use crate::dispatch::databases::selected_by;
 use crate::dispatch::fanout::Subcommand;
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::{Reply, Target};
-use crate::forward::gather::{Gather, Next, Piece, RIGHTS_CHANGED, SELECT, stays_last};
+use crate::forward::gather::{Gather, Next, Piece, RIGHTS_CHANGED, stays_last};
 use crate::request::admit::permit_queued;
 use crate::request::hot_reads::CopiedKeys;
 use crate::request::{Client, Context, Job, Request, RunningJob, Stage};
@@ -245,15 +245,9 @@ impl Gathering {
 }
 
 fn last_selected(queue: &Transaction, databases: Databases) -> Option<Database> {
-    let selects = (!databases.is_spread)
+    (!databases.is_spread)
         .then(|| queue.commands())?
-        .filter(|(spec, _)| spec.id == SELECT);
-    selects
-        .filter_map(|(_, args)| {
-            databases
-                .find(parse_i64(args[1])?.try_into().ok()?, "SELECT")
-                .ok()
-        })
+        .filter_map(|(spec, args)| selected_by((spec, &args), databases))
         .last()
 }
 
