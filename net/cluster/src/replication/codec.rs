@@ -1040,7 +1040,7 @@ mod tests {
         assert_eq!(result, Err(ReplicationError::OutOfRange));
         for bytes in [
             &[0u8][..],
-            &[super::HAS_FLASH + 1],
+            &[super::ROOMS + 1],
             &[1, 255, 255],
             &[4 + 1, 255, 255],
         ] {

@@ -28,7 +28,7 @@ excuses! {
     Failover: "internals/cluster.md", "A failover loses the writes that the replica lacks.";
     LostRange: "tasks/cluster.md", "`lost` counts ranges that had no complete copy";
     IncompleteCopy: "internals/cluster.md", "The range counts as lost in the last three cases, even if a late copy brings its keys back.";
-    SpareCopy: "tasks/layouts.md", "may drop the spare copies of the dead node's ranges";
+    SpareCopy: "tasks/layouts.md", "it may finish moving a range to the dead node, and delete the only other copy";
     OtherSide: "tasks/cluster.md", "the branch's writes are discarded when the partition heals";
     OldSnapshot: "tasks/back-up.md", "it brings back values and locks that were deleted since";
     Invalidated: "guarantees.md", "The key is dropped even if the other side has written it since";
