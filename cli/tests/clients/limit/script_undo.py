@@ -216,13 +216,14 @@ def a_copy_made_in_lua_stays_if_its_source_is_gone_for_good(context):
 def what_is_stored_stays_if_it_may_be_the_only_copy(context):
     with context.serve() as server, Connection(server.port) as link:
         for text in (
-            "GETRANGE big 0 9; SET kept part; DEL big", "GETRANGE big 0 9; DEL big; SET kept part",
+            "LPOP jobs; GETRANGE big 0 9; SET kept part; DEL big", "GETRANGE big 0 9; DEL big; SET kept part; LPOP jobs",
             "GETRANGE big 0 9; RENAME big other; SET kept part; DEL other", "LPOP jobs; FLUSHDB; SET kept job",
         ):
             pipeline(link, [("FLUSHALL",), ("RPUSH", "jobs", "job"), ("SETRANGE", "big", 900_000, "b")])
             reply = link.call("EVAL", FAILING, 0, *(word for one in commands_of(text, "") for word in (len(one), *one)))
             require("not enough memory" in reply, f"it fails: {reply}")
             require(link.call("EXISTS", "kept") == 1, f"the only copy is lost after {text}")
+            require(link.call("LLEN", "jobs") == ("FLUSHDB" not in text), f"the job is not put back after {text}")
 
 
 @check(timeout=60, **ONCE)

@@ -33,8 +33,6 @@ pub(crate) struct Counters {
     pub(crate) has_late_heartbeats: Counter,
     /// A gauge: 1 while its replicas lack values for which there is no memory.
     pub(crate) lacks_room: Counter,
-    /// The length of the replies that wait for confirmation, and of their writes.
-    pub(crate) unconfirmed_bytes: Counter,
     /// The merges that its shard has yet to send, and the keys that their primaries have not taken.
     pub(crate) merges: Counter,
     pub(crate) unmerged_keys: Counter,

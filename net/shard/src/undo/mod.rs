@@ -47,6 +47,8 @@ pub struct UndoLog {
     /// The record that is being added to.
     current: usize,
     recorded: Recorded,
+    /// The command that is being recorded only stores.
+    only_stores: bool,
 }
 
 /// How one command was recorded.
@@ -67,6 +69,8 @@ struct Record {
     expiry: Expiry,
     edits: Option<Edits>,
     whole: Option<Whole>,
+    /// So did all commands that have changed the key.
+    only_stores: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -103,8 +107,9 @@ impl Shard {
 }
 
 impl UndoLog {
-    /// Records the next command, in about `bytes_max` more memory.
-    pub fn open(&mut self, bytes_max: usize) {
+    /// Records the next command, in about `bytes_max` more memory. One that `only_stores` returns no data.
+    pub fn open(&mut self, bytes_max: usize, only_stores: bool) {
+        self.only_stores = only_stores;
         self.bytes_max = self.bytes_count + bytes_max.min(u32::MAX as usize / 2);
         self.opened_at = (self.records.len(), self.bytes_count);
         (self.is_open, self.recorded) = (true, Recorded::default());
@@ -235,6 +240,9 @@ impl UndoLog {
             .find(key.hash(), |&index| is_it(&self.records[index]))
             .copied();
         self.recorded.overlaps |= found.is_some_and(|index| index < self.opened_at.0);
+        if let Some(index) = found {
+            self.records[index].only_stores &= self.only_stores;
+        }
         if !self.has_room(0) || found.is_some_and(|index| self.records[index].whole.is_some()) {
             return None;
         }
@@ -262,6 +270,7 @@ impl UndoLog {
             expiry,
             edits: None,
             whole: None,
+            only_stores: self.only_stores,
         });
         self.by_key
             .insert_unique(key.hash(), index, |&other| self.records[other].hash);

@@ -15,10 +15,11 @@ const NEW_PAGES_BYTES: usize = 4 << 20;
 
 impl Shard {
     /// Takes back the recorded writes. A key that was evicted meanwhile may stay missing.
+    /// With `keeps_stores`, a key that was only stored to keeps its new value.
     ///
     /// # Errors
     /// Some key could not be restored.
-    pub fn undo(&mut self, now: Now) -> Result<(), CommandError> {
+    pub fn undo(&mut self, keeps_stores: bool, now: Now) -> Result<(), CommandError> {
         let (log, mut result) = (std::mem::take(&mut self.undo_log), Ok(()));
         let bytes = STORED_FACTOR * log.bytes_count + NEW_PAGES_BYTES;
         let _claim =
@@ -27,7 +28,9 @@ impl Shard {
         let exceeded = self.cache.exceed_maximums(true);
         self.swap_back(log.origins, now);
         for record in log.records.into_iter().rev() {
-            result = self.restore(record, now).and(result);
+            if !(keeps_stores && record.only_stores) {
+                result = self.restore(record, now).and(result);
+            }
         }
         self.cache.exceed_maximums(exceeded);
         result

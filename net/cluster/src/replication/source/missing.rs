@@ -46,8 +46,6 @@ struct Missing {
     is_wanted: bool,
     /// It came, but there was no room. It is asked for again after `wait_ms`.
     is_lost: bool,
-    /// Its old value was dropped to make room.
-    is_dropped: bool,
     /// When it was last wanted, or arrived.
     since: Time,
     /// The least time from an arrival to the next request.
@@ -86,7 +84,6 @@ impl MissingKeys {
             term,
             is_wanted: true,
             is_lost: false,
-            is_dropped: false,
             since: now,
             wait_ms,
         };
@@ -135,13 +132,8 @@ impl MissingKeys {
     /// Asks for such a value at once, since room was made for it.
     pub(super) fn hurry(&mut self, key: &[u8]) {
         if let Some(missing) = self.awaited.get_mut(key) {
-            (missing.is_wanted, missing.is_dropped) = (true, true);
+            missing.is_wanted = true;
         }
-    }
-
-    /// Whether some of the free memory is meant for such a value.
-    pub(super) fn has_made_room(&self) -> bool {
-        self.awaited.values().any(|missing| missing.is_dropped)
     }
 
     /// Whether some values are missing for that reason.
@@ -175,8 +167,7 @@ impl MissingKeys {
             self.arrived.insert(key, missing);
         }
         if let Some(missing) = self.arrived.get_mut(key) {
-            (missing.is_wanted, missing.since) = (false, now);
-            (missing.is_lost, missing.is_dropped) = (false, false);
+            (missing.is_wanted, missing.is_lost, missing.since) = (false, false, now);
         }
         self.await_queued(now);
     }

@@ -3,8 +3,8 @@
 //! Only what a script has received can be lost with its reply. So recording begins when it gets stored data, and the
 //! logs are bounded by how much of that it holds. A command that exceeds the bound by itself is final. So are all
 //! before it, if they have changed or may have copied one of its keys, or exceed the bound together and find no free
-//! memory. Once data that the script has received is gone for good, all that it stores is final too, since that may be the
-//! only copy.
+//! memory. Once data that the script has received is gone for good, an undo leaves what it has stored, since that may be
+//! the only copy.
 
 use fulmar_commands::table::{CommandSpec, Flags};
 use fulmar_engine::Key;
@@ -28,8 +28,6 @@ pub(super) struct Undo {
     /// All stored data that the script has received.
     received_bytes: usize,
     read_keys: ReadKeys,
-    /// It has stored something since it first received data.
-    has_stored: bool,
     /// The present write changes a key that it has read.
     changes_read_key: bool,
     /// Some of what it has received is gone for good.
@@ -114,13 +112,7 @@ impl Undo {
         if self.bytes > self.bytes_max.max(BASE_BYTES) && !self.reserve_excess(shards) {
             self.give_up(shards);
         }
-        if spec.flags.contains(Flags::DENY_OOM) && self.received_bytes > 0 {
-            if self.has_only_copy {
-                self.give_up(shards);
-                return false;
-            }
-            self.has_stored = true;
-        }
+        let only_stores = spec.flags.contains(Flags::DENY_OOM) && !returns_data;
         // A pop removes no more than it has reserved for its reply.
         let room = if returns_data {
             usize::MAX
@@ -129,7 +121,7 @@ impl Undo {
         };
         for_each(only, shards, |shard| {
             self.bytes -= shard.undo_log.bytes_count();
-            shard.undo_log.open(room);
+            shard.undo_log.open(room, only_stores);
         });
         if only.is_none() {
             let sources = (spec.key_uses(args)).filter(|(_, access)| access.contains(&"RO"));
@@ -142,9 +134,7 @@ impl Undo {
     }
 
     pub(super) fn end_write(&mut self, only: Option<ShardIndex>, shards: &mut HeldShards<'_, '_>) {
-        // If the key was copied through Lua, an undo would delete the only copy.
-        let mut overlaps = self.changes_read_key && self.has_stored;
-        let mut has_overflowed = false;
+        let (mut has_overflowed, mut overlaps) = (false, false);
         for_each(only, shards, |shard| {
             let recorded = shard.undo_log.close();
             has_overflowed |= recorded.has_overflowed;
@@ -197,7 +187,7 @@ impl Undo {
         (self.bytes, self.excess) = (0, None);
         shards.tokens.for_each(|shard| {
             if shard.undo_log.bytes_count() > 0
-                && let Err(error) = shard.undo(now)
+                && let Err(error) = shard.undo(self.has_only_copy, now)
             {
                 tracing::error!(
                     ?error,
