@@ -382,7 +382,7 @@ impl Waiters {
                 .places
                 .values_mut()
                 .filter(|one| one.interest == interest);
-            group.for_each(|one| one.has_news = false);
+            group.for_each(|one| (one.has_news, one.due) = (false, one.due.min(due)));
         }
         let place = Place {
             waiter: Arc::downgrade(waiter),
