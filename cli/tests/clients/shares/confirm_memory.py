@@ -58,7 +58,11 @@ def producers_are_refused_and_no_moved_job_is_lost(context):
         with crowded_replica(context, **flags) as (cluster, primary, replica, _), primary.connect(30) as link:
             count = run_until_refused(link, (("RPUSH", QUEUE, job(number)) for number in itertools.count()), 200)
             require(count > 8_000, f"only {count} jobs fit with {flags}")
-            for store in [("SET", "{t}", 1)], [("EVAL", PUSH, 1, QUEUE, "job")], [("MULTI",), ("DEL", QUEUE), ("SET", "{t}", 1), ("EXEC",)]:
+            count += run_until_refused(link, (("EVAL", PUSH, 1, QUEUE, job(number)) for number in itertools.count(99_000)), 20)
+            for store in (
+                [("SET", "{t}", 1)], [("MULTI",), ("DEL", QUEUE), ("SET", "{t}", job(0) * 100), ("EXEC",)],
+                [("EVAL", "redis.call('incr', KEYS[1]) redis.call('rpush', ARGV[1], ARGV[2])", 1, "cache{t}", QUEUE, job(0) * 100)],
+            ):
                 require("OOM" in str(reply := pipeline(link, store)[-1]), f"{store} got {reply} with {flags}")
             equal(link.call("LMOVE", QUEUE, QUEUE, "LEFT", "RIGHT"), job(0), "a move")
             moved_count = run_until_refused(link, itertools.repeat(("EVAL", MOVE, 2, QUEUE, ACTIVE)), 50)
@@ -82,6 +86,20 @@ def long_writes_at_the_same_time_do_not_overrun_the_replica(context):
             count = sum(pool.map(push, [primary] * clients_count, [length] * clients_count))
             require(count * length > 20_000_000, f"only {count} values of {length} bytes fit")
             equal([primary.call("LLEN", QUEUE), len(primary.call("LPOP", QUEUE))], [count, length], "the queue")
+
+
+@check(timeout=60, **ONCE)
+def an_equal_replica_refuses_nothing_that_its_primary_takes(context):
+    flags = {"layout": "whole", "eviction": "noeviction", "share": "jobs PREFIX { MAX 20MiB CONFIRM replicas"}
+    with Cluster(context, 2, **flags) as cluster, by_role(cluster, QUEUE)[0].connect(30) as link:
+        for store, remove in [("SET", "DEL"), ("RPUSH", "LPOP")] * 6:
+            link.ok(store, QUEUE, b"." * 12_000_000)
+            link.ok(remove, QUEUE)
+        link.ok("MSET", "{t}:lock", "a", "{t}:taken", 0)
+        run_until_refused(link, itertools.repeat(("RPUSH", QUEUE, job(0))), 200)
+        for count in range(1, 50):
+            replies = pipeline(link, [("SET", "{t}:lock", "b", "XX"), ("MULTI",), ("LPOP", QUEUE), ("INCR", "{t}:taken"), ("EXEC",)])
+            equal([replies[0], replies[-1]], [b"OK", [job(0), count]], "a worker's replies")
 
 
 @check(timeout=60, shards=(1, 2), only="fulmar")

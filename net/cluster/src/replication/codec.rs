@@ -946,7 +946,7 @@ mod tests {
             Control::Reset,
             Control::SyncRate(1 << 40),
             Control::HasFlash,
-            Control::Rooms(&[super::super::Room::FOR_MOVING; 16]),
+            Control::Rooms(&[super::super::Room::AMPLE; 16]),
         ]
     }
 

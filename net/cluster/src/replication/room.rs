@@ -1,33 +1,51 @@
 //! What a follower has room for in the shares with `CONFIRM replicas`.
 
+use bytes::Buf;
+
 use crate::message::{Field, MessageError};
 
 /// One for each such share, in the order of their names, since a share's id differs from node to node.
 pub type Rooms = [Room; 16];
 
-/// The longest write that a follower takes, in bytes, or one of the constants.
+/// Kinds of writes, from the last that a filling node refuses to the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Room(u32);
+pub enum WriteKind {
+    /// Redis allows it on a full server.
+    Draining,
+    /// It removes data before it stores that elsewhere.
+    Moving,
+    /// A transaction or script that stores data, perhaps to take a job.
+    Compound,
+    /// A single command that stores data.
+    Storing,
+}
+
+/// What a follower takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Room {
+    /// Writes up to this kind.
+    pub kind: WriteKind,
+    /// How much they may store.
+    pub bytes: u32,
+}
 
 impl Room {
-    /// Only for the writes that Redis allows on a full server.
-    pub const FOR_DRAINING: Self = Self(0);
-    /// Also for those that remove data before they store it elsewhere.
-    pub const FOR_MOVING: Self = Self(1);
-    /// Also for short ones that store new data.
-    pub const FOR_STORING: Self = Self(2);
     /// For any write.
-    pub const AMPLE: Self = Self(u32::MAX);
+    pub const AMPLE: Self = Self {
+        kind: WriteKind::Storing,
+        bytes: u32::MAX,
+    };
 
-    /// What a write of this length needs.
-    pub fn for_bytes(bytes: usize) -> Self {
-        u32::try_from(bytes).map_or(Self::AMPLE, |bytes| Self(bytes).max(Self::FOR_STORING))
+    /// The bytes are rounded down by up to 3 %, so that they change less often.
+    pub fn new(kind: WriteKind, bytes: usize) -> Self {
+        let shift = bytes.max(32).ilog2() - 5;
+        let bytes = u32::try_from(bytes >> shift << shift).unwrap_or(u32::MAX);
+        Self { kind, bytes }
     }
 
-    /// With so much free memory. It is rounded down by up to a fifth, so that it changes seldom.
-    pub fn of_free(bytes: usize) -> Self {
-        let shift = bytes.max(4).ilog2() - 2;
-        Self::for_bytes(bytes >> shift << shift)
+    /// Whether it takes a write of this kind and length.
+    pub fn fits(self, kind: WriteKind, bytes: usize) -> bool {
+        kind <= self.kind && (kind <= WriteKind::Moving || bytes <= self.bytes as usize)
     }
 }
 
@@ -39,13 +57,19 @@ impl Default for Room {
 
 impl Field for Rooms {
     fn write(&self, out: &mut Vec<u8>) {
-        self.iter().for_each(|room| room.0.write(out));
+        for room in self {
+            out.push(room.kind as u8);
+            room.bytes.write(out);
+        }
     }
 
     fn read(input: &mut &[u8]) -> Result<Self, MessageError> {
+        use WriteKind::{Compound, Draining, Moving, Storing};
         let mut rooms = Self::default();
         for room in &mut rooms {
-            room.0 = Field::read(input)?;
+            let kind = [Draining, Moving, Compound, Storing].get(usize::from(input.try_get_u8()?));
+            room.kind = *kind.ok_or(MessageError::OutOfRange)?;
+            room.bytes = Field::read(input)?;
         }
         Ok(rooms)
     }

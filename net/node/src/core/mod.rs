@@ -620,7 +620,7 @@ impl<'n, B: Backend> Core<'n, B> {
                 origin.id == fulmar_commands::table::CommandId::EXEC || origin.id.spec().is_write();
             return self.dispatcher.hold_until_confirmed(
                 (destination, reply),
-                (confirmation, is_write),
+                (confirmation, is_write, None),
                 false,
             );
         }

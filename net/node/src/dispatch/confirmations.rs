@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 
-use fulmar_cluster::replication::{Confirmation, Obstacle, Room};
+use fulmar_cluster::replication::{Confirmation, Obstacle};
 use fulmar_cluster::{Epoch, Range, Time};
-use fulmar_commands::table::{CommandId, CommandSpec, Flags, Scope};
+use fulmar_commands::table::{CommandId, Scope};
 use fulmar_engine::{Database, Shares};
 use fulmar_protocol::CommandError;
 use fulmar_shard::Shard;
@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 
 use super::Dispatcher;
 use super::prepare::Command;
+use super::replica_room::Stored;
 use crate::cluster::serving::Serving;
 use crate::forward::forwards::{Destination, Forward};
 use crate::forward::remote_nodes::RemoteNodes;
@@ -26,7 +27,7 @@ use crate::wire::replies::Replies;
 /// How long a reply waits at most: while no node is busy, and in all.
 const CONFIRMATION_MS_MAX: u64 = 2_500;
 const BUSY_MS_MAX: u64 = 60_000;
-/// While a core's replies and their writes take more, each connection has only one of them.
+/// While a core's replies take more, each connection has only one of them.
 const HELD_BYTES_MAX: usize = 1 << 20;
 
 /// These are the parts of WATCH, which show and change no value.
@@ -47,8 +48,8 @@ pub(crate) struct UnconfirmedReply {
     pub(crate) destination: Destination,
     pub(crate) reply: Replies,
     confirmation: Arc<Confirmation>,
-    /// The length of its request, if that is a write.
-    written_bytes: Option<usize>,
+    is_write: bool,
+    stored: Option<Stored>,
     /// In milliseconds and in microseconds.
     since: (Time, u64),
     deadline: Time,
@@ -66,7 +67,6 @@ pub(crate) struct Confirmations {
     pub(crate) shares: Option<Arc<Shares>>,
     version: u64,
     pub(crate) replies: Vec<UnconfirmedReply>,
-    /// The length of these, and of their writes.
     held_bytes: usize,
 }
 
@@ -100,7 +100,7 @@ impl Confirmations {
 
 impl UnconfirmedReply {
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.reply.len() + self.written_bytes.unwrap_or(0)
+        size_of::<Self>() + self.reply.len()
     }
 }
 
@@ -180,40 +180,6 @@ pub(crate) fn admit_confirmed(
     })
 }
 
-/// The least room that the replicas have for those of these keys that need confirmation.
-pub(crate) fn room_at_replicas<'k>(
-    keys: impl Iterator<Item = &'k [u8]>,
-    (database, shares): (Database, &Shares),
-    tokens: &mut Tokens<'_>,
-    process: &Process,
-) -> Room {
-    let rooms = keys.filter_map(|key| {
-        let (share, range) = (shares.of_key(database, key), Range::of(key));
-        let home = process.homes.home(range);
-        (shares[share].confirmed_since.is_some() && tokens.holds(home))
-            .then(|| tokens.shard(home).room_at_replicas(range, share, shares))
-    });
-    rooms.min().unwrap_or_default()
-}
-
-/// About the length of the node's writes that its replicas have yet to confirm.
-pub(crate) fn unconfirmed_bytes(process: &Process) -> usize {
-    let all = process
-        .cores
-        .iter()
-        .map(|core| core.counters.unconfirmed_bytes.get());
-    usize::try_from(all.sum::<u64>()).expect("64 bits")
-}
-
-/// The room that a command needs at a replica, whatever its length.
-pub(crate) fn room_needed_by(spec: &CommandSpec) -> Room {
-    match spec.flags.contains(Flags::DENY_OOM) {
-        true if spec.moves_element() => Room::FOR_MOVING,
-        true => Room::FOR_STORING,
-        false => Room::FOR_DRAINING,
-    }
-}
-
 fn lacks_quorum(process: &Process) -> bool {
     process
         .cluster
@@ -250,7 +216,7 @@ impl Dispatcher<'_> {
     pub(crate) fn hold_until_confirmed(
         &mut self,
         (destination, reply): (Destination, Replies),
-        (confirmation, written_bytes): (Arc<Confirmation>, Option<usize>),
+        (confirmation, is_write, stored): (Arc<Confirmation>, bool, Option<Stored>),
         is_passed: bool,
     ) {
         let now = self.now().cluster_time();
@@ -263,7 +229,8 @@ impl Dispatcher<'_> {
             destination,
             reply,
             confirmation,
-            written_bytes,
+            is_write,
+            stored,
             since,
             deadline: now.plus_ms(CONFIRMATION_MS_MAX),
             is_passed,
@@ -271,12 +238,8 @@ impl Dispatcher<'_> {
             inquiry: None,
         };
         self.confirmations.held_bytes += held.bytes();
+        stored.inspect(|one| one.begin(self.process));
         self.confirmations.replies.push(held);
-        self.publish_held_bytes();
-    }
-
-    fn publish_held_bytes(&self) {
-        (self.counters().unconfirmed_bytes).set(self.confirmations.held_bytes as u64);
     }
 
     /// Passes what the core's own shard has heard from its replicas to the cores that hold the replies.
@@ -313,6 +276,7 @@ impl Dispatcher<'_> {
         let (now_us, mut counts) = (self.host().clock_us(), lock(&self.handle.confirmations));
         for one in &mut settled {
             self.confirmations.held_bytes -= one.bytes();
+            one.stored.inspect(|stored| stored.end(self.process));
             let us = now_us.saturating_sub(one.since.1);
             counts.durations.0[Durations::place(us)] += 1;
             counts.us += us;
@@ -321,7 +285,7 @@ impl Dispatcher<'_> {
                 counts.failed_count += 1;
                 self.cleanups
                     .release(std::mem::take(&mut one.reply).take_leases());
-                let error = if one.written_bytes.is_some() {
+                let error = if one.is_write {
                     CommandError::OutcomeUnknown
                 } else {
                     CommandError::TryAgain
@@ -331,7 +295,6 @@ impl Dispatcher<'_> {
                 });
             }
         }
-        self.publish_held_bytes();
         settled
     }
 }

@@ -34,6 +34,7 @@ pub(crate) mod prepare;
 mod publisher;
 mod queueing;
 pub(crate) mod receipts;
+pub(crate) mod replica_room;
 mod replicas;
 pub(crate) mod returned;
 mod room;

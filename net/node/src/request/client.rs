@@ -26,6 +26,7 @@ use crate::dispatch::confirmations::ConfirmedRanges;
 use crate::dispatch::halt::Attempt;
 use crate::dispatch::held_shards::HeldShards;
 use crate::dispatch::receipts::DueReceipt;
+use crate::dispatch::replica_room::Stored;
 use crate::forward::gather::SELECT;
 use crate::forward::reply_need::Pipelining;
 use crate::forward::reply_window::ReplyWindow;
@@ -104,6 +105,8 @@ pub(crate) struct Client {
     pub(super) receipt: Option<Box<DueReceipt>>,
     /// The same for a request whose reply may need [confirmation](super::confirmed).
     pub(super) confirmed: Option<ConfirmedRanges>,
+    /// What that request stores, once its replicas have room for it.
+    pub(super) stored: Option<Stored>,
     /// Set while such a request is placed.
     pub(super) needs_primary: bool,
     /// A [long reply](super::jobs::long_reply) to its present command was given up.
@@ -196,6 +199,7 @@ impl Client {
             meter: Meter::default(),
             receipt: None,
             confirmed: None,
+            stored: None,
             needs_primary: false,
             reads_at_once: false,
             aborts_count: 0,

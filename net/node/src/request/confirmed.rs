@@ -3,24 +3,27 @@
 //! It runs on its client's core, unsplit and without further jobs. So its reply is made here or by a long command.
 
 use fulmar_cluster::Range;
-use fulmar_cluster::replication::Room;
+use fulmar_cluster::replication::{Room, WriteKind};
 use fulmar_commands::table::{CommandId, Handler, Scope};
-use fulmar_engine::Database;
+use fulmar_engine::{Database, ShareId};
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Access, Bug, UNASKED_BYTES_MAX};
 
 use super::execute::route_of;
 use super::{Client, Context, Request};
 use crate::dispatch::Dispatcher;
-use crate::dispatch::confirmations::{
-    ConfirmedRanges, add_confirmed, admit_confirmed, room_at_replicas, room_needed_by,
-    unconfirmed_bytes,
-};
+use crate::dispatch::confirmations::{ConfirmedRanges, add_confirmed, admit_confirmed};
 use crate::dispatch::databases::{selected_by, used_by};
 use crate::dispatch::halt::{Attempt, Event};
 use crate::dispatch::prepare::Command;
+use crate::dispatch::replica_room::{Stored, kind_of, room_at_replicas};
 use crate::forward::forwards::{Destination, Target};
 use crate::process::Process;
+
+/// A pipeline waits while the unconfirmed writes to its share take this fraction of a replica's room. So they fit the log too.
+const PIPELINED_DIVISOR: usize = 32;
+/// How long a write waits that is too long for that room: a few of the replica's ticks.
+const ROOM_WAIT_MS: u64 = 300;
 
 impl Client {
     /// `None` for any other request. Neither replicas nor hot copies answer such a one.
@@ -81,51 +84,81 @@ impl Client {
         }
     }
 
-    /// Refuses a write for which a replica has no room.
+    /// Refuses a write for which a replica has no room, and delays one that may not fit behind the unconfirmed ones.
     fn admit_at_replicas(
-        &self,
+        &mut self,
         request: &Request<'_, '_>,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        let process = context.dispatcher.process();
-        let Some(shares) = &context.dispatcher.confirmations.shares else {
+        let Some((room, share, kind)) = self.least_room(request, context) else {
             return Ok(());
         };
-        let mut writes = (self.transaction.commands()).filter(|(spec, _)| spec.is_write());
-        let has_several_writes = writes.nth(1).is_some();
-        let (mut room, mut needed) = (Room::AMPLE, Room::FOR_DRAINING);
-        self.for_each_use(request, process, |(spec, args), database| {
-            let is_script = spec.scope == Scope::Script;
-            if spec.is_write() && (is_script || !spec.only_drains()) {
-                let keys = spec.stored_keys_in(args);
-                room = room.min(room_at_replicas(
-                    keys,
-                    (database, shares),
-                    context.tokens,
-                    process,
-                ));
-                needed = needed.max(match is_script {
-                    true if has_several_writes => Room::FOR_STORING,
-                    // Its first write decides.
-                    true => Room::FOR_DRAINING,
-                    false => room_needed_by(spec),
-                });
-            }
-        });
         let bytes = self.bytes_of(request);
-        if room >= Room::FOR_STORING {
-            needed = Room::for_bytes(bytes);
+        let stored = Stored {
+            share,
+            bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
+        };
+        let (earlier, free) = (
+            stored.unconfirmed_bytes(context.dispatcher.process()),
+            room.bytes as usize,
+        );
+        let is_pipelined = context.output.passed_count() > 0;
+        if !room.fits(kind, bytes) {
+            // Earlier commands may have made room that the replica has yet to tell of.
+            let is_early = context.now() < context.waits_since().plus_ms(ROOM_WAIT_MS);
+            return Err(if is_pipelined && self.origin.can_wait() {
+                Event::Reply.into()
+            } else if kind <= room.kind && bytes > UNASKED_BYTES_MAX && is_early {
+                Event::Cluster.into()
+            } else {
+                CommandError::OutOfMemory.into()
+            });
         }
-        if room < needed {
-            Err(CommandError::OutOfMemory.into())
-        } else if bytes > UNASKED_BYTES_MAX
-            && (Room::FOR_STORING..Room::for_bytes(bytes + unconfirmed_bytes(process)))
-                .contains(&room)
-        {
-            // The replica has not counted the writes that are on their way.
-            Err(Event::Cluster.into())
-        } else {
-            Ok(())
+        if is_pipelined && earlier > (free / PIPELINED_DIVISOR).max(UNASKED_BYTES_MAX) {
+            return Err(self.confirmation_event().into());
+        }
+        if earlier > 0 && earlier + bytes > free {
+            return Err(Event::Cluster.into());
+        }
+        self.stored = Some(stored);
+        Ok(())
+    }
+
+    /// The least room for a request's keys, its share, and the kind of write; `None` if the room is ample or not needed.
+    fn least_room(
+        &self,
+        request: &Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Option<(Room, ShareId, WriteKind)> {
+        let (process, shares) = (
+            context.dispatcher.process(),
+            context.dispatcher.confirmations.shares.as_ref()?,
+        );
+        let mut writes = (self.transaction.commands()).filter(|(spec, _)| spec.is_write());
+        let (has_several_writes, is_alone) =
+            (writes.nth(1).is_some(), request.spec.id != CommandId::EXEC);
+        let (mut least, mut kind) = (None, WriteKind::Draining);
+        self.for_each_use(request, process, |(spec, args), database| {
+            kind = kind.max(match spec.scope {
+                _ if !spec.is_write() => return,
+                Scope::Script if has_several_writes => WriteKind::Compound,
+                // Its first write decides.
+                Scope::Script => WriteKind::Draining,
+                _ if spec.only_drains() => return,
+                _ => kind_of(spec, is_alone),
+            });
+            let keys = spec.stored_keys_in(args);
+            let room = room_at_replicas(keys, (database, shares), context.tokens, process);
+            least = least.into_iter().chain(room).min_by_key(|one| one.0);
+        });
+        least.map(|(room, share)| (room, share, kind))
+    }
+
+    /// What a request waits for behind its connection's unconfirmed ones. A link must go on for its other clients.
+    fn confirmation_event(&self) -> Event {
+        match self.origin.can_wait() {
+            true => Event::Reply,
+            false => Event::Cluster,
         }
     }
 
@@ -160,20 +193,13 @@ impl Client {
             return self.execute(request, context);
         }
         if context.dispatcher.confirmations.is_full() && context.output.passed_count() > 0 {
-            // A link must go on for its other clients.
-            return Err(if self.origin.can_wait() {
-                Event::Reply
-            } else {
-                Event::Cluster
-            }
-            .into());
+            return Err(self.confirmation_event().into());
         }
         let command = match request.spec.handler {
             Handler::Server(parse) => Some(parse(request.argv.args)?),
             Handler::Data(_) | Handler::Script => None,
         };
-        let start = context.output.writer().len();
-        let written_bytes = self.writes_with(request).then(|| self.bytes_of(request));
+        let (start, is_write) = (context.output.writer().len(), self.writes_with(request));
         self.confirmed = Some(ranges);
         let attempt = self.execute_on_held(
             request,
@@ -181,6 +207,7 @@ impl Client {
             &route_of(request, context.dispatcher),
             context,
         );
+        let stored = self.stored.take();
         if let Some(ranges) = self.confirmed.take()
             && attempt.is_ok()
             && let Some(confirmation) = context
@@ -199,7 +226,7 @@ impl Client {
             };
             context.dispatcher.hold_until_confirmed(
                 (destination, reply),
-                (confirmation, written_bytes),
+                (confirmation, is_write, stored),
                 is_passed,
             );
         }

@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::NodeId;
 use fulmar_engine::Eviction;
+use fulmar_engine::limits::SHARES_MAX;
 
 use self::file::RecordsFile;
 pub(crate) use self::limits::{Conditions, Limits};
@@ -35,6 +36,8 @@ pub(crate) struct ShareRules {
     pub(crate) common_bytes: AtomicUsize,
     /// Counts the changes since a share first had CONFIRM.
     pub(crate) version: AtomicU64,
+    /// For each share, what its writes store that replicas have yet to confirm. It is counted only while these have limited room.
+    pub(crate) unconfirmed_bytes: [AtomicUsize; SHARES_MAX],
 }
 
 impl ShareRules {
@@ -60,6 +63,7 @@ impl ShareRules {
             own: own.map_or(0, |own| own.0),
             common_bytes: AtomicUsize::new(0),
             version: AtomicU64::new(0),
+            unconfirmed_bytes: Default::default(),
         };
         rules.update(host, |records, (unix_ms, node)| {
             match records.configure(&config.shares, (edited_ms.unwrap_or(unix_ms), node)) {

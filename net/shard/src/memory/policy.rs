@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use fulmar_cluster::replication::Room;
+use fulmar_cluster::replication::WriteKind;
 use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_engine::{Cache, Share, ShareId, ShareSet, Time};
 
@@ -688,31 +688,41 @@ impl Budget {
             || !self.is_claimed(held) && !self.admits(Writes::Storing(0), shares, held)
     }
 
-    /// What the primaries may write to a share, whose policy `may_evict` some of its keys. Their stores end where the reserve
-    /// begins, since more are on their way.
-    pub(crate) fn room_as_replica(
+    /// The kinds of writes that a replica takes in a share. Compound and moving ones end where they end for its own clients.
+    pub(crate) fn writes_as_replica(
         &self,
         (share, limits): (ShareId, &Share),
-        may_evict: bool,
         held: &mut dyn Held,
-    ) -> Room {
+    ) -> WriteKind {
         // Where the node can evict, replicated writes exceed the maximums.
         let shares = ShareSet::from_iter(self.keeps_items().then_some(share));
-        let mut fits = |used_max, writes| {
-            !self.needs_more_reserve(used_max, held) && self.admits(writes, shares, held)
-        };
-        let half_bytes = limits.reserve_bytes / 2;
-        if !self.is_full() || fits(0, Writes::Storing(half_bytes)) {
-            let mut free = self.obtainable_bytes(self.limit()) - self.middle_of_reserve();
-            if shares.contains(share) && !may_evict {
-                free = free.min(self.room_in(share).saturating_add_unsigned(half_bytes));
-            }
-            Room::of_free(free.max(0).unsigned_abs().max(UNASKED_BYTES_MAX))
-        } else if fits(self.reserve_bytes() / 4 * 3, Writes::Freeing(0)) {
-            Room::FOR_MOVING
-        } else {
-            Room::FOR_DRAINING
+        // Single commands get a quarter of the reserve, since the same keys never take quite the same memory at a replica.
+        let limits = [
+            (
+                WriteKind::Storing,
+                1,
+                Writes::Storing(limits.reserve_bytes / 4),
+            ),
+            (WriteKind::Compound, 2, Writes::Storing(0)),
+            (WriteKind::Moving, 3, Writes::Freeing(0)),
+        ];
+        let fitting = limits.into_iter().find(|&(_, quarters, writes)| {
+            !self.is_full()
+                || !self.needs_more_reserve(self.reserve_bytes() / 4 * quarters, held)
+                    && self.admits(writes, shares, held)
+        });
+        fitting.map_or(WriteKind::Draining, |(kind, ..)| kind)
+    }
+
+    /// About how much they can store before half of the reserve is used. `cache` is one of the node's engines.
+    pub(crate) fn bytes_as_replica(&self, share: ShareId, cache: &Cache) -> usize {
+        let mut free = self.obtainable_bytes(self.limit()) - self.middle_of_reserve();
+        if self.keeps_items() && !cache.policy_of(share).may_lose(true) {
+            let spare = cache.unused_bytes() - cache.free_bytes();
+            let above = spare + cache.shares()[share].reserve_bytes / 2;
+            free = free.min(self.room_in(share).saturating_add_unsigned(above));
         }
+        free.max(0).unsigned_abs().max(UNASKED_BYTES_MAX)
     }
 
     /// Whether the items take more of the reserve than this, and can't give it back.

@@ -35,9 +35,9 @@ impl Shard {
             for (share, _) in
                 (shares.iter()).filter(|one| budget.confirmed_shares().contains(one.0))
             {
-                let may_evict = self.cache.policy_of(share).may_lose(true);
-                rooms[index_of(share, &shares)] =
-                    budget.room_as_replica((share, &shares[share]), may_evict, self);
+                let kind = budget.writes_as_replica((share, &shares[share]), self);
+                let bytes = budget.bytes_as_replica(share, &self.cache);
+                rooms[index_of(share, &shares)] = Room::new(kind, bytes);
             }
         }
         if let Some(replication) = self.replication_mut() {

@@ -10,7 +10,7 @@ use crate::replication::limits::{DROP_ITEMS_PER_STEP, EFFECT_BYTES_MAX, FLUSH_IT
 use crate::replication::merge::swept_names;
 use crate::replication::touches::Touches;
 use crate::replication::{
-    Effect, EncodedRecency, Entry, EntryKind, Log, LogEntry, LogKind, Stamp, Store, Tail,
+    Effect, EncodedRecency, Entry, EntryKind, Log, LogEntry, LogKind, Role, Stamp, Store, Tail,
 };
 use crate::{Bug, Range, Seq, Time};
 
@@ -211,7 +211,7 @@ impl Source {
         }
     }
 
-    /// See [`Store::claim_reserve`]. A full sync gets no claim, since no primary would stop it in time.
+    /// See [`Store::claim_reserve`]. A new copy gets no claim, since its primary has not heeded this node's room.
     #[inline(never)]
     fn claim_reserve(&self, entry: &Entry<'_>, context: &mut ApplyContext<'_>) -> bool {
         let key = match entry.kind {
@@ -223,8 +223,9 @@ impl Source {
             | EntryKind::ValueEnd { lane, .. } => self.stages.key(lane),
             _ => None,
         };
-        let is_filling = (context.copies.get(entry.range)).is_some_and(RangeCopy::is_filling);
-        key.is_some_and(|key| !is_filling && context.store.claim_reserve(entry.range, key))
+        let is_new = (context.copies.get(entry.range))
+            .is_some_and(|copy| copy.is_filling() && copy.role() == Role::Learner);
+        key.is_some_and(|key| !is_new && context.store.claim_reserve(entry.range, key))
     }
 
     #[inline(always)]

@@ -7,7 +7,7 @@ use crate::replication::copies::Copies;
 use crate::replication::copy::{Answer, RangeCopy};
 use crate::replication::key_set::KeySet;
 use crate::replication::limits::ACK_POSITIONS_MAX;
-use crate::replication::{Control, ControlSink, CopyPosition, Log, Rooms};
+use crate::replication::{Control, ControlSink, CopyPosition, Log, Room, Rooms, WriteKind};
 use crate::{NodeId, Range, RangeSet};
 
 /// The result of polling for messages.
@@ -82,7 +82,7 @@ impl Source {
             self.send_answers(copies, &mut sink);
         }
         if let Some(rooms) = rooms {
-            self.tell_rooms(*rooms, &mut sink);
+            self.tell_rooms(*rooms, copies, &mut sink);
         }
         if sink.count == 0 && self.acked_number < self.number {
             sink.control(&Control::Ack { positions: &[] });
@@ -101,11 +101,14 @@ impl Source {
         polled
     }
 
-    fn tell_rooms(&mut self, mut rooms: Rooms, sink: &mut Counting<'_>) {
-        if let Some(told) =
-            (self.told_rooms).filter(|told| *told != rooms && self.missing.has_made_room())
+    fn tell_rooms(&mut self, mut rooms: Rooms, copies: &Copies, sink: &mut Counting<'_>) {
+        // Memory that was freed for a new version of some data is no room for more. Workers may have to free the rest.
+        if let Some(told) = self.told_rooms.filter(|told| *told != rooms)
+            && copies.has_partial_replicas()
         {
-            rooms = std::array::from_fn(|index| rooms[index].min(told[index]));
+            for (room, told) in rooms.iter_mut().zip(told) {
+                *room = told.max(Room::new(WriteKind::Moving, 0)).min(*room);
+            }
         }
         if self.told_rooms.replace(rooms) != Some(rooms) {
             sink.control(&Control::Rooms(&rooms));

@@ -1,6 +1,6 @@
 //! A running script's part of the memory budget: for its own data, and for what it writes.
 
-use fulmar_cluster::replication::Room;
+use fulmar_cluster::replication::{Room, WriteKind};
 use fulmar_commands::table::{CommandSpec, Flags};
 use fulmar_engine::{ShareSet, Shares};
 use fulmar_protocol::CommandError;
@@ -9,8 +9,8 @@ use fulmar_shard::{Account, Charge, Claim, Purpose, ShardIndex, ShardSet, Writes
 
 use super::room::ScriptRoom;
 use super::undo::Undo;
-use crate::dispatch::confirmations::{room_at_replicas, room_needed_by};
 use crate::dispatch::held_shards::HeldShards;
+use crate::dispatch::replica_room::{kind_of, room_at_replicas};
 use crate::dispatch::room::{LARGE_BYTES, bytes_of};
 
 /// A script needs up to this many times the length of its commands' replies to return them.
@@ -29,8 +29,9 @@ pub(super) struct ScriptMemory {
     shares: ShareSet,
     /// Set by its first write.
     claim: Option<Claim>,
-    /// Until its first write: the least room that replicas have for its keys with `CONFIRM replicas`.
-    replica_room: Option<Room>,
+    /// The least room that replicas have for its keys with `CONFIRM replicas`, and the least with which a write was admitted.
+    replica_room: Room,
+    admitted_room: Room,
 }
 
 impl ScriptMemory {
@@ -60,7 +61,8 @@ impl ScriptMemory {
             undo: Undo::default(),
             room: ScriptRoom::default(),
             claim: None,
-            replica_room: Some(Room::AMPLE),
+            replica_room: Room::AMPLE,
+            admitted_room: Room::AMPLE,
         };
         if let Some(shares) = process.confirmed_shares() {
             memory.ask_replicas(script.keys.iter().copied(), &shares, shards);
@@ -68,7 +70,7 @@ impl ScriptMemory {
         memory
     }
 
-    /// Lets the room that replicas have for these keys decide on its first write too.
+    /// Lets the room that replicas have for these keys decide on its next write too.
     #[inline(never)]
     pub(super) fn ask_replicas<'k>(
         &mut self,
@@ -77,8 +79,9 @@ impl ScriptMemory {
         shards: &mut HeldShards<'_, '_>,
     ) {
         let (place, process) = ((shards.database, shares), shards.publisher.process);
-        self.replica_room = (self.replica_room)
-            .map(|room| room.min(room_at_replicas(keys, place, shards.tokens, process)));
+        if let Some((room, _)) = room_at_replicas(keys, place, shards.tokens, process) {
+            self.replica_room = self.replica_room.min(room);
+        }
     }
 
     pub(super) fn is_large(&self) -> bool {
@@ -140,10 +143,9 @@ impl ScriptMemory {
         if !budget.needs_claims() {
             return Ok(());
         }
-        if (self.replica_room).is_some_and(|room| !self.fits_replicas(room, spec, shards)) {
-            return Err(CommandError::OutOfMemory);
+        if self.replica_room < self.admitted_room {
+            self.admit_at_replicas(spec, shards)?;
         }
-        self.replica_room = None;
         let shares = ShareSet(self.shares.0 | shards.shares_of(&mut spec.keys_in(args)).0);
         if self.claim.is_some() && shares == self.shares || !budget.may_refuse(shares) {
             return Ok(());
@@ -177,13 +179,21 @@ impl ScriptMemory {
         Ok(())
     }
 
-    /// Whether it may begin to write with this command, by the same rules as for the node's own memory.
-    fn fits_replicas(&self, room: Room, spec: &CommandSpec, shards: &HeldShards<'_, '_>) -> bool {
-        match room {
-            Room::FOR_MOVING => room_needed_by(spec) <= room || self.has_text(shards, allows_oom),
-            Room::FOR_DRAINING => self.has_text(shards, only_drains),
-            _ => true,
-        }
+    /// Applies the rules of the node's own memory to the replicas' room.
+    #[inline(never)]
+    fn admit_at_replicas(
+        &mut self,
+        spec: &CommandSpec,
+        shards: &HeldShards<'_, '_>,
+    ) -> Result<(), CommandError> {
+        let room = self.replica_room;
+        let fits = room.fits(
+            kind_of(spec, false).max(WriteKind::Moving),
+            self.input_bytes,
+        ) || room.kind >= WriteKind::Moving && self.has_text(shards, allows_oom)
+            || self.has_text(shards, only_drains);
+        fits.then(|| self.admitted_room = room)
+            .ok_or(CommandError::OutOfMemory)
     }
 
     /// Whether the text of the script, or of its library, is of some kind.
