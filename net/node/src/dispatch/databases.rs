@@ -4,7 +4,7 @@ use fulmar_commands::table::CommandId;
 use fulmar_engine::Database;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::Databases;
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 
 use super::prepare::Command;
 
@@ -30,7 +30,7 @@ pub(crate) fn used_by(
         CommandId::MOVE => &args[2..],
         // Its only option with a number is DB.
         COPY => &args[3..],
-        _ => &[],
+        _ => return smallvec![selected],
     };
     (others.iter().filter_map(|arg| named(arg, all)))
         .chain([selected])

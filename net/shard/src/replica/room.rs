@@ -8,7 +8,7 @@ use std::sync::Arc;
 use fulmar_cluster::Range;
 use fulmar_cluster::replication::{Room, Rooms};
 use fulmar_engine::limits::SHARES_MAX;
-use fulmar_engine::{Key, ShareId, Shares};
+use fulmar_engine::{ShareId, Shares};
 
 use super::ShardStore;
 use crate::{Shard, Writes};
@@ -54,10 +54,10 @@ impl Shard {
 }
 
 impl ShardStore<'_> {
-    pub(super) fn claim_if_confirmed(&mut self, key: &Key<'_>) -> bool {
-        let share = self.cache.share_of(key);
+    pub(super) fn claim_if_confirmed(&mut self, range: Range, key: &[u8]) -> bool {
+        let share = || self.cache.share_of(&self.key(range, key));
         let budget =
-            (self.budget).filter(|one| one.confirmed_shares().contains(share) && one.is_full());
+            (self.budget).filter(|one| one.is_full() && one.confirmed_shares().contains(share()));
         self.claim = budget.and_then(|budget| budget.claim(Writes::Admitted, self));
         self.claim.is_some()
     }

@@ -282,7 +282,7 @@ impl Store for ShardStore<'_> {
     }
 
     fn claim_reserve(&mut self, range: Range, key: &[u8]) -> bool {
-        self.claim_if_confirmed(&self.key(range, key))
+        self.claim_if_confirmed(range, key)
     }
 
     fn end_claim(&mut self) {
