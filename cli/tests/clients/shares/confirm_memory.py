@@ -89,6 +89,17 @@ def long_writes_at_the_same_time_do_not_overrun_the_replica(context):
 
 
 @check(timeout=60, **ONCE)
+def a_transaction_with_a_script_is_refused_whole(context):
+    with crowded_replica(context, eviction="noeviction", share="default CONFIRM replicas") as (_, primary, _, _), primary.connect(30) as link:
+        run_until_refused(link, itertools.repeat(("RPUSH", QUEUE, job(0))), 200)
+        # Arguments of many sizes make the script's own estimate far larger than the transaction.
+        push = ("EVAL", PUSH, 1, QUEUE, job(0), *(b"." * (40 << power) for power in range(8)))
+        while isinstance(reply := pipeline(link, [("MULTI",), ("INCR", "{t}"), push, ("EXEC",)])[-1], list):
+            require(isinstance(reply[1], int), f"it is torn: {reply}")
+        require("OOM" in reply, f"it gets {reply}")
+
+
+@check(timeout=60, **ONCE)
 def an_equal_replica_refuses_nothing_that_its_primary_takes(context):
     flags = {"layout": "whole", "eviction": "noeviction", "share": "jobs PREFIX { MAX 20MiB CONFIRM replicas"}
     with Cluster(context, 2, **flags) as cluster, by_role(cluster, QUEUE)[0].connect(30) as link:

@@ -96,7 +96,7 @@ impl Budget {
     }
 
     /// Whether the held shards have a claim already.
-    pub(super) fn is_claimed(&self, held: &mut dyn Held) -> bool {
+    pub fn is_claimed(&self, held: &mut dyn Held) -> bool {
         let mut places = (0..self.shards_count())
             .filter(|&place| held.engine(place).is_some())
             .peekable();

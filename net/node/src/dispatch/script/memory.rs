@@ -66,6 +66,10 @@ impl ScriptMemory {
         };
         if let Some(shares) = process.confirmed_shares() {
             memory.ask_replicas(script.keys.iter().copied(), &shares, shards);
+            // Its transaction was admitted as a whole.
+            if budget.is_claimed(shards) {
+                memory.admitted_room = memory.replica_room;
+            }
         }
         memory
     }
