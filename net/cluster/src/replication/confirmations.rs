@@ -265,8 +265,8 @@ impl Replication {
 impl RangeCopy {
     /// What a sender knows of this range, if replies wait for its follower.
     fn awaited_at<'s>(&self, sender: &'s FollowerSender, place: usize) -> Option<&'s Followed> {
-        let is_replica = self.replicas.contains(&sender.core().node);
-        (sender.of_place(place)).filter(|one| one.may_take_over || is_replica)
+        (sender.of_place(place))
+            .filter(|one| one.may_take_over || self.replicas.contains(&sender.core().node))
     }
 
     fn is_in_branch(&self) -> bool {

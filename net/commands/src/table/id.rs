@@ -66,6 +66,7 @@ impl CommandId {
     pub const QUIT: Self = Self::named("quit");
     pub const RESET: Self = Self::named("reset");
     pub const SCRIPT_LOAD: Self = Self::named("script|load");
+    pub const SELECT: Self = Self::named("select");
     pub const SET: Self = Self::named("set");
     pub const SETEX: Self = Self::named("setex");
     pub const SPUBLISH: Self = Self::named("spublish");

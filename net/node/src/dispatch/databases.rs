@@ -10,12 +10,11 @@ use super::prepare::Command;
 
 const COPY: CommandId = CommandId::named("copy");
 const FLUSHALL: CommandId = CommandId::named("flushall");
-const SELECT: CommandId = CommandId::named("select");
 const SWAPDB: CommandId = CommandId::named("swapdb");
 
 /// The database that a valid SELECT changes to.
 pub(crate) fn selected_by((spec, args): Command<'_>, all: Databases) -> Option<Database> {
-    (spec.id == SELECT).then(|| named(args[1], all))?
+    (spec.id == CommandId::SELECT).then(|| named(args[1], all))?
 }
 
 /// Those whose keys a command may use.

@@ -219,8 +219,7 @@ impl<'n> Dispatcher<'n> {
     ) -> impl Iterator<Item = (&'c Command<'k>, impl Iterator<Item = (ShardIndex, Key<'k>)>)> {
         let mut databases = first.0..first.0 + 1;
         commands.iter().map(move |command @ (spec, args)| {
-            if const { [CommandId::named("select"), CommandId::named("swapdb")] }.contains(&spec.id)
-            {
+            if const { [CommandId::SELECT, CommandId::named("swapdb")] }.contains(&spec.id) {
                 databases = 0..self.process.databases().count;
             }
             let keys_in = move |number| {

@@ -33,9 +33,6 @@ const LAST_TRY_MS: u64 = 200;
 /// A part that was held back has at least this much time.
 const HELD_BACK_MS: u64 = LAST_TRY_MS + 100;
 
-/// In a queue for a sole primary, it stays with the commands on data.
-pub(crate) const SELECT: CommandId = CommandId::named("select");
-
 pub(crate) const RIGHTS_CHANGED: CommandError = CommandError::Other(
     "not executed: this change of permissions can't apply to a transaction that uses other nodes; make it before MULTI",
 );
@@ -406,9 +403,10 @@ impl Gather {
             let first = owners.next();
             let is_together = owners.all(|owner| Some(owner) == first);
             drop(owners);
+            // In a queue for a sole primary, SELECT stays with the commands on data.
             let sole_owner = view
                 .sole_owner()
-                .filter(|_| whole.spec.is_on_data() || whole.spec.id == SELECT);
+                .filter(|_| whole.spec.is_on_data() || whole.spec.id == CommandId::SELECT);
             match (whole.spec.keys, piece.label.owner) {
                 (_, Owner::Node(node))
                     if piece.label.is_bound && view.topology().member(node).is_none() =>

@@ -12,7 +12,6 @@ use crate::client::state::ClientState;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Event};
 use crate::dispatch::waits::Wake;
-use crate::forward::gather::SELECT;
 
 /// A longer transaction is not searched for SELECT again with each command.
 const SEARCHED_QUEUE_MAX: usize = 64;
@@ -41,7 +40,9 @@ impl Client {
                 return Err(CommandError::Loading.into());
             }
             let may_select = self.transaction.commands_count() > SEARCHED_QUEUE_MAX
-                || self.transaction.any_queued(|spec, _| spec.id == SELECT);
+                || self
+                    .transaction
+                    .any_queued(|spec, _| spec.id == CommandId::SELECT);
             let database = (!may_select).then_some(self.state.database);
             early.admit((spec, args), database, context.dispatcher.placement())?;
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use fulmar_cluster::Epoch;
 use fulmar_commands::Transaction;
 use fulmar_commands::acl::User;
+use fulmar_commands::table::CommandId;
 use fulmar_shard::{Database, Input, Now, Transit, Waiter};
 
 use super::jobs::news::News;
@@ -27,7 +28,6 @@ use crate::dispatch::halt::Attempt;
 use crate::dispatch::held_shards::HeldShards;
 use crate::dispatch::receipts::DueReceipt;
 use crate::dispatch::replica_room::Stored;
-use crate::forward::gather::SELECT;
 use crate::forward::reply_need::Pipelining;
 use crate::forward::reply_window::ReplyWindow;
 use crate::host::Socket;
@@ -289,9 +289,9 @@ impl Client {
         if self.checks.is_whole
             && !dispatcher.process().is_whole()
             && (self.is_read_only()
-                || self
-                    .transaction
-                    .any_queued(|spec, args| spec.id == SELECT && args.last() != Some(&&b"0"[..])))
+                || self.transaction.any_queued(|spec, args| {
+                    spec.id == CommandId::SELECT && args.last() != Some(&&b"0"[..])
+                }))
         {
             return false;
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_cluster::replication::WriteKind;
 use fulmar_engine::limits::PAGE_BYTES;
-use fulmar_engine::{Cache, Share, ShareId, ShareSet, Time};
+use fulmar_engine::{Cache, ShareId, ShareSet, Time};
 
 use super::room::PAGES_PER_STEP;
 use super::{Account, Budget, Charge, Claim, Held, Shortage, Transit};
@@ -689,29 +689,26 @@ impl Budget {
     }
 
     /// The kinds of writes that a replica takes in a share. Compound and moving ones end where they end for its own clients.
-    pub(crate) fn writes_as_replica(
-        &self,
-        (share, limits): (ShareId, &Share),
-        held: &mut dyn Held,
-    ) -> WriteKind {
+    pub(crate) fn writes_as_replica(&self, share: ShareId, held: &mut dyn Held) -> WriteKind {
+        if !self.is_full() {
+            return WriteKind::Storing;
+        }
         // Where the node can evict, replicated writes exceed the maximums.
         let shares = ShareSet::from_iter(self.keeps_items().then_some(share));
+        let mut fits = |quarters: usize, writes| {
+            !self.needs_more_reserve(self.reserve_bytes() / 4 * quarters, held)
+                && self.admits(writes, shares, held)
+        };
         // Single commands get a quarter of the reserve, since the same keys never take quite the same memory at a replica.
-        let limits = [
-            (
-                WriteKind::Storing,
-                1,
-                Writes::Storing(limits.reserve_bytes / 4),
-            ),
-            (WriteKind::Compound, 2, Writes::Storing(0)),
-            (WriteKind::Moving, 3, Writes::Freeing(0)),
-        ];
-        let fitting = limits.into_iter().find(|&(_, quarters, writes)| {
-            !self.is_full()
-                || !self.needs_more_reserve(self.reserve_bytes() / 4 * quarters, held)
-                    && self.admits(writes, shares, held)
-        });
-        fitting.map_or(WriteKind::Draining, |(kind, ..)| kind)
+        if fits(1, Writes::Storing(self.shares()[share].reserve_bytes / 4)) {
+            WriteKind::Storing
+        } else if fits(2, Writes::Storing(0)) {
+            WriteKind::Compound
+        } else if fits(3, Writes::Freeing(0)) {
+            WriteKind::Moving
+        } else {
+            WriteKind::Draining
+        }
     }
 
     /// About how much they can store before half of the reserve is used. `cache` is one of the node's engines.

@@ -35,7 +35,7 @@ impl Shard {
             for (share, _) in
                 (shares.iter()).filter(|one| budget.confirmed_shares().contains(one.0))
             {
-                let kind = budget.writes_as_replica((share, &shares[share]), self);
+                let kind = budget.writes_as_replica(share, self);
                 let bytes = budget.bytes_as_replica(share, &self.cache);
                 rooms[index_of(share, &shares)] = Room::new(kind, bytes);
             }
