@@ -32,6 +32,13 @@ impl Cache {
         ledger.is_for_excess = is_for_excess;
     }
 
+    /// What is left of the last [`shrink_share`](Self::shrink_share); 0 also if nothing more could be evicted.
+    pub fn owed_bytes_of(&self, share: ShareId) -> usize {
+        let pages_max = self.ledgers[share.index()].pages_max;
+        let pages_count = self.slab.pages_of(share);
+        pages_count.saturating_sub(pages_max.unwrap_or(pages_count)) * PAGE_BYTES
+    }
+
     fn has_excess(&self, share: ShareId) -> bool {
         self.used_bytes(share)
             .saturating_sub(self.shares[share].bytes_max)
