@@ -15,6 +15,7 @@ pub(crate) const EARLY_MS: u64 = 400;
 /// A node that flushes this late has stalled, so others may have flushed in its place.
 const LATE_MS: u64 = 500;
 /// A replica waits this long for its sole primary's flush, to do it itself if it is promoted meanwhile.
+/// It waits longer while no later write arrives, as in an outage.
 const AWAITED_MS: u64 = 10_000;
 
 /// What is known of the last `flush_all`.
@@ -104,7 +105,12 @@ impl Shard {
                 one.format_level() >= FormatLevel::DATED_NEWS
                     && Range::all().any(|range| one.role(range) == Role::Replica)
             };
-            if is_done || late_ms > AWAITED_MS || !whole.is_some_and(may_succeed) {
+            let has_later_writes = (whole.and_then(Replication::followed_write_at))
+                .is_some_and(|written| written.0 > at.0 + SPREAD_MS);
+            if is_done
+                || late_ms > AWAITED_MS && has_later_writes
+                || !whole.is_some_and(may_succeed)
+            {
                 self.delayed_flush.at = None;
             }
             return;

@@ -56,6 +56,22 @@ def a_delayed_flush_happens_once_although_its_primary_stalls(context):
             equal(count_of(link, keys_of(b"new")), 100, "keys from after the flush")
 
 
+@check(timeout=90, **ONCE)
+def a_delayed_flush_outlasts_a_long_outage(context):
+    with Cluster(context, 3, layout="whole", minority="refuse") as cluster:
+        primary, replica = cluster.holders()[0]
+        third, = set(cluster.nodes) - {primary, replica}
+        with primary.connect() as link:
+            for command in ("MSET", *keys_of(b"old")), ("MCFLUSH", 3), ("WAIT", 1, 5_000):
+                link.ok(*command)
+        time.sleep(0.5)
+        third.pause()
+        primary.kill()
+        time.sleep(14)
+        third.resume()
+        wait_until(lambda: replica.call("DBSIZE") == 0, 20, "the successor flushes")
+
+
 @check(timeout=60, **ONCE)
 def a_successor_does_not_repeat_a_delayed_flush(context):
     """It stalls, and so takes the flush to be due much later than it is."""

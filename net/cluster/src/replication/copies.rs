@@ -17,6 +17,8 @@ pub(super) struct Copies {
     refills: BTreeMap<NodeId, Refill>,
     /// When the last item of a full sync came.
     pub(super) filled_at: Option<Time>,
+    /// When a primary last changed one of them.
+    pub(super) changed_at: Option<Time>,
     /// A primary has flushed all databases of one of them.
     pub(super) was_flushed: bool,
     /// When a primary last flushed database 0 of one of them.
@@ -55,6 +57,7 @@ impl Copies {
             emptying: VecDeque::new(),
             refills: BTreeMap::new(),
             filled_at: None,
+            changed_at: None,
             was_flushed: false,
             flushed_at: None,
             torn: RangeSet::EMPTY,

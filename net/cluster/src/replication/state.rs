@@ -475,6 +475,11 @@ impl Replication {
         self.copies.flushed_at
     }
 
+    /// When a primary's write last arrived here.
+    pub fn followed_write_at(&self) -> Option<Time> {
+        self.copies.changed_at
+    }
+
     /// Whether it is receiving full syncs.
     pub fn is_being_filled(&self, now: Time) -> bool {
         self.copies

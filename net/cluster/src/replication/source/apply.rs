@@ -52,6 +52,7 @@ impl ApplyContext<'_> {
     }
 
     fn note_change(&mut self, range: Range, seq: Seq, kind: LogKind<'_>) {
+        self.copies.changed_at = Some(self.now);
         let Some(copy) = self.copies.get_mut(range) else {
             return;
         };
