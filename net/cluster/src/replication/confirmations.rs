@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use super::copy::RangeCopy;
 use super::sender::{Followed, FollowerSender};
-use super::{Replication, Room, Rooms, Write};
+use super::{Replication, Room, ShareRooms, Write};
 use crate::topology::{COPIES_MAX, CopyList};
 use crate::{Bug, Epoch, NodeId, Range, RangeSet, ShardIndex, Time, Topology};
 
@@ -72,7 +72,7 @@ pub(super) struct Confirmations {
     /// Since when none of these has been merging.
     pub(super) quiet_since: Option<Time>,
     /// What this node tells its primaries.
-    pub(super) rooms: Rooms,
+    pub(super) rooms: ShareRooms,
 }
 
 /// A range's part.
@@ -192,11 +192,11 @@ impl Replication {
     // --- full followers ---
 
     /// Sets what this core tells its primaries.
-    pub fn set_rooms(&mut self, rooms: Rooms) {
+    pub fn set_rooms(&mut self, rooms: ShareRooms) {
         self.confirmations.rooms = rooms;
     }
 
-    /// The least room at the followers that must confirm the writes to a range, in the share at this index of [`Rooms`].
+    /// The least room at the followers that must confirm the writes to a range, in the share at this index of [`ShareRooms`].
     pub fn room_at_followers(&self, range: Range, index: usize) -> Room {
         let Some((place, copy)) = self.copies.place(range).zip(self.copies.get(range)) else {
             return Room::AMPLE;

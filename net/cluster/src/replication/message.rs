@@ -14,7 +14,7 @@
 #![expect(missing_docs, reason = "names that say enough have no comment")]
 
 use super::receipts::Receipt;
-use super::room::Rooms;
+use super::room::ShareRooms;
 use crate::{Epoch, Incarnation, NodeId, Range, Seq, ShardIndex, Term};
 
 use super::{Effect, EncodedRecency, Fork, ItemHead, Stamp};
@@ -237,7 +237,7 @@ pub enum Control<'a> {
     /// The follower has flash, where strings lose their stamps.
     HasFlash,
     /// What the follower has room for from now on.
-    Rooms(&'a Rooms),
+    Rooms(&'a ShareRooms),
 }
 
 /// What a copy has, as it answers an offer.

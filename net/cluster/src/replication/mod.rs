@@ -69,7 +69,7 @@ pub use message::{
 };
 pub use receipts::{Fate, Receipt, Receipts, WriteId};
 pub use restore::SavedCopy;
-pub use room::{Room, Rooms, WriteKind};
+pub use room::{Room, ShareRooms, WriteKind};
 pub use source::Verdict;
 pub use stamp::{Effect, Stamp};
 pub use state::{Counts, Replication, Write};

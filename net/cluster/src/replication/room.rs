@@ -5,7 +5,7 @@ use bytes::Buf;
 use crate::message::{Field, MessageError};
 
 /// One for each such share, in the order of their names, since a share's id differs from node to node.
-pub type Rooms = [Room; 16];
+pub type ShareRooms = [Room; 16];
 
 /// Kinds of writes, from the last that a filling node refuses to the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,7 +55,7 @@ impl Default for Room {
     }
 }
 
-impl Field for Rooms {
+impl Field for ShareRooms {
     fn write(&self, out: &mut Vec<u8>) {
         for room in self {
             out.push(room.kind as u8);

@@ -6,14 +6,14 @@
 use std::sync::Arc;
 
 use fulmar_cluster::Range;
-use fulmar_cluster::replication::{Room, Rooms};
+use fulmar_cluster::replication::{Room, ShareRooms};
 use fulmar_engine::limits::SHARES_MAX;
 use fulmar_engine::{ShareId, Shares};
 
 use super::ShardStore;
 use crate::{Shard, Writes};
 
-/// The index of a share in [`Rooms`].
+/// The index of a share in [`ShareRooms`].
 fn index_of(share: ShareId, shares: &Shares) -> usize {
     let confirmed = (shares.iter()).filter(|(_, other)| other.confirmed_since.is_some());
     confirmed
@@ -24,7 +24,7 @@ fn index_of(share: ShareId, shares: &Shares) -> usize {
 impl Shard {
     /// Finds out what to tell its primaries.
     pub fn measure_rooms(&mut self) {
-        let mut rooms: Rooms = [Room::AMPLE; SHARES_MAX];
+        let mut rooms: ShareRooms = [Room::AMPLE; SHARES_MAX];
         if let Some(budget) = (self.budget.as_ref())
             .filter(|one| one.confirmed_shares().0 != 0)
             .cloned()

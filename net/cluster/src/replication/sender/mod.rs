@@ -35,7 +35,7 @@ use std::collections::VecDeque;
 use super::copies::Copies;
 use super::limits::{ACKS_CHECKED_MS, OFFER_RETRY_MS, OFFERS_CHECKED_MS, STALL_MS};
 use super::merge::RecordCursor;
-use super::{Address, Log, LogOffset, RemoteCore, Rooms};
+use super::{Address, Log, LogOffset, RemoteCore, ShareRooms};
 use crate::RangeSet;
 use crate::{Epoch, Range, Term, Time};
 
@@ -98,7 +98,7 @@ pub(super) struct FollowerSender {
     sync_rate_max: u64,
     /// The follower has said so.
     pub(super) has_flash: bool,
-    pub(super) rooms: Rooms,
+    pub(super) rooms: ShareRooms,
     is_catching_up: bool,
     /// All ranges are known to be in the stage `Following`, which spares each cut a pass over them.
     follows_all: bool,
@@ -177,7 +177,7 @@ impl FollowerSender {
             wants_sync: false,
             sync_rate_max: u64::MAX,
             has_flash: false,
-            rooms: Rooms::default(),
+            rooms: ShareRooms::default(),
             is_catching_up: false,
             follows_all: false,
             split: None,

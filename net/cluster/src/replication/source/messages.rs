@@ -7,7 +7,7 @@ use crate::replication::copies::Copies;
 use crate::replication::copy::{Answer, RangeCopy};
 use crate::replication::key_set::KeySet;
 use crate::replication::limits::ACK_POSITIONS_MAX;
-use crate::replication::{Control, ControlSink, CopyPosition, Log, Room, Rooms, WriteKind};
+use crate::replication::{Control, ControlSink, CopyPosition, Log, Room, ShareRooms, WriteKind};
 use crate::{NodeId, Range, RangeSet};
 
 /// The result of polling for messages.
@@ -55,7 +55,7 @@ impl Source {
         copies: &mut Copies,
         log: &Log,
         keys: &mut KeySet,
-        rooms: Option<&Rooms>,
+        rooms: Option<&ShareRooms>,
         sink: &mut dyn ControlSink,
     ) -> Polled {
         let mut polled = Polled {
@@ -101,7 +101,7 @@ impl Source {
         polled
     }
 
-    fn tell_rooms(&mut self, mut rooms: Rooms, copies: &Copies, sink: &mut Counting<'_>) {
+    fn tell_rooms(&mut self, mut rooms: ShareRooms, copies: &Copies, sink: &mut Counting<'_>) {
         // Memory that was freed for a new version of some data is no room for more. Workers may have to free the rest.
         if let Some(told) = self.told_rooms.filter(|told| *told != rooms)
             && copies.has_partial_replicas()

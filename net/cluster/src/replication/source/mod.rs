@@ -16,7 +16,7 @@ mod rewind;
 mod stages;
 
 use super::copies::Copies;
-use super::{Address, Header, RemoteCore, Rooms, Store};
+use super::{Address, Header, RemoteCore, ShareRooms, Store};
 use crate::{Range, RangeSet, Term, Time};
 
 pub(super) use apply::ApplyContext;
@@ -60,7 +60,7 @@ pub(super) struct Source {
     is_flash_told: bool,
     /// Whether this node has protected shares with `CONFIRM replicas`, and what it has said of their room in this session.
     pub(super) has_confirmed_shares: bool,
-    told_rooms: Option<Rooms>,
+    told_rooms: Option<ShareRooms>,
     /// Something is missing in this session, so nothing more of it is applied.
     is_broken: bool,
     refusals: Vec<(Range, Term)>,
