@@ -586,28 +586,24 @@ impl Transaction {
         self.claim.is_some() && self.chains.iter().all(Option::is_some)
     }
 
-    fn written_shares(&self, shards: &dyn ShardSet) -> ShareSet {
-        let (mut shares, mut database) = (ShareSet::EMPTY, shards.database());
-        let Some(all) = shards
-            .budget()
-            .filter(|budget| budget.has_refusing_shares())
-            .map(|budget| budget.shares())
-        else {
-            return shares;
+    fn written_shares(&self, shards: &mut dyn ShardSet) -> ShareSet {
+        let (mut written, mut selected) = (ShareSet::EMPTY, shards.database());
+        let Some(budget) = shards.budget().filter(|one| one.has_refusing_shares()) else {
+            return written;
         };
+        let (shares, needed) = (budget.shares(), self.shards_needed(budget.shards_count()));
+        let Some(held) = needed.iter().next() else {
+            return written;
+        };
+        let all = shards.at(held.index()).databases();
         for (spec, args) in self.commands() {
-            if spec.is_write() {
-                shares = spec
-                    .stored_keys_in(&args)
-                    .map(|key| all.of_key(database, key))
-                    .fold(shares, ShareSet::with);
-            } else if let Handler::Server(parse) = spec.handler
-                && let Ok(ConnectionCommand::Select { index }) = parse(&args)
-            {
-                database = u8::try_from(index).map_or(database, Database);
-            }
+            selected = spec.selected_database(&args, all).unwrap_or(selected);
+            let database = spec.target_database(&args, all).unwrap_or(selected);
+            written = (spec.stored_keys_in(&args).filter(|_| spec.is_write()))
+                .map(|key| shares.of_key(database, key))
+                .fold(written, ShareSet::with);
         }
-        shares
+        written
     }
 
     fn is_dirty(&self, shards: &mut dyn ShardSet, now: Now) -> bool {

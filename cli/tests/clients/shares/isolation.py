@@ -70,6 +70,23 @@ def a_full_queue_refuses_only_its_writers_and_each_whole(context):
 
 
 @check(timeout=60, **ONCE)
+def a_transaction_needs_room_in_the_database_that_it_stores_to(context):
+    with context.serve(**MEMORY, shares="one DB 1 MAX 4mb POLICY noeviction") as server, Connection(server.port) as link:
+        def execute(database, *commands):
+            return frames(link, [("SELECT", database), ("MULTI",), *commands, ("EXEC",)])[-1]
+
+        for database, commands_of in (
+            (0, lambda key, value: [("SET", "source", value), ("COPY", "source", key, "DB", 1)]),
+            (1, lambda key, value: [("SELECT", 99), ("SET", "source", value), ("SET", key, value)]),
+        ):
+            link.ok("FLUSHALL", "SYNC")
+            replies = (execute(database, *commands_of(key, random.randbytes(8_000))) for key in range(2_000))
+            refusal = next(reply for reply in replies if b"OOM" in reply)
+            require(refusal.startswith(b"-EXECABORT"), f"in database {database}: {refusal}")
+        require(execute(1, ("MOVE", 0, 0), ("SELECT", 0), ("SET", "more", 1)) == b"*3\r\n:1\r\n+OK\r\n+OK\r\n", "a move out of the share")
+
+
+@check(timeout=60, **ONCE)
 def renames_to_longer_names_stay_within_the_reserve(context):
     """A long value may begin its move while half of the reserve is in use."""
     for length, suffix, mib_max in ((500, "x" * 500, 14.25), (34_000, "x" * 15_000, 15.25)):

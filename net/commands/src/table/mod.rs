@@ -4,6 +4,7 @@
 //! A container's subcommands stand right behind it, named `container|subcommand`.
 
 mod argument_docs;
+mod databases;
 pub(crate) mod declare;
 mod describe;
 mod flags;

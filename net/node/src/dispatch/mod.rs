@@ -18,7 +18,6 @@ mod collected_room;
 mod compression;
 pub(crate) mod confirmations;
 mod cuts;
-pub(crate) mod databases;
 pub(crate) mod fanout;
 pub(crate) mod fiber;
 pub(crate) mod flash;

@@ -13,7 +13,6 @@ use super::execute::route_of;
 use super::{Client, Context, Request};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::confirmations::{ConfirmedRanges, add_confirmed, admit_confirmed};
-use crate::dispatch::databases::{selected_by, used_by};
 use crate::dispatch::halt::{Attempt, Event};
 use crate::dispatch::prepare::Command;
 use crate::dispatch::replica_room::{Stored, kind_of, room_at_replicas};
@@ -71,10 +70,10 @@ impl Client {
         mut visit: impl FnMut(Command<'_>, Database),
     ) {
         let (mut selected, all) = (self.state.database, process.databases());
-        let mut visit_uses = |command: Command<'_>| {
-            selected = selected_by(command, all).unwrap_or(selected);
-            for database in used_by(command, selected, all) {
-                visit(command, database);
+        let mut visit_uses = |(spec, args): Command<'_>| {
+            selected = spec.selected_database(args, all).unwrap_or(selected);
+            for database in spec.used_databases(args, selected, all) {
+                visit((spec, args), database);
             }
         };
         if request.spec.id == CommandId::EXEC {

@@ -21,7 +21,6 @@ use crate::client::state::refusal;
 use crate::cluster::map::endpoint::Endpoint;
 use crate::cluster::view::Owner;
 use crate::dispatch::confirmations::{ConfirmedRanges, add_confirmed, admit_confirmed};
-use crate::dispatch::databases::used_by;
 use crate::dispatch::fiber::Fiber;
 use crate::dispatch::held_shards::{HeldShards, serves};
 use crate::dispatch::leases::for_each_written;
@@ -303,11 +302,11 @@ impl Caller<'_, '_, '_> {
     #[inline(never)]
     fn use_confirmed(
         &mut self,
-        command: Command<'_>,
+        command @ (spec, args): Command<'_>,
         shares: &fulmar_engine::Shares,
     ) -> Result<(), CommandError> {
         let (process, mut ranges) = (self.shards.publisher.process, ConfirmedRanges::new());
-        for database in used_by(command, self.shards.database, self.shards.databases) {
+        for database in spec.used_databases(args, self.shards.database, self.shards.databases) {
             add_confirmed(command, database, shares, &mut ranges);
         }
         // Clients would take the bare error to mean that nothing of the script was executed.

@@ -19,7 +19,6 @@ use super::retry::Retry;
 use super::watching::{Guards, Sequel};
 use crate::client::state::ClientState;
 use crate::cluster::route::ClusterRoute;
-use crate::dispatch::databases::selected_by;
 use crate::dispatch::fanout::Subcommand;
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::{Reply, Target};
@@ -247,7 +246,7 @@ impl Gathering {
 fn last_selected(queue: &Transaction, databases: Databases) -> Option<Database> {
     (!databases.is_spread)
         .then(|| queue.commands())?
-        .filter_map(|(spec, args)| selected_by((spec, &args), databases))
+        .filter_map(|(spec, args)| spec.selected_database(&args, databases))
         .last()
 }
 
