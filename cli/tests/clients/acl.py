@@ -5,6 +5,7 @@ import itertools
 import os
 import re
 import shutil
+import signal
 import sys
 import tempfile
 import time
@@ -150,6 +151,38 @@ def configured_passwords(context):
         one.flags = {"requirepass": "fourth"}
         one.start()
         equal([enters(one, word) for word in ("third", "both", "fourth")], [False, False, True], "after CONFIG SET")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_replaced_password_stays_revoked(context):
+    with Cluster(context, 2, start=False) as cluster:
+        one, other = cluster.nodes
+
+        def configure(node, password):
+            node.flags = {"requirepass_file": cluster.file(f"password{node.index}", password)}
+
+        def accepted(node):
+            with node.connect() as link:
+                return [word for word in ("first", "second", "third") if link.call("AUTH", word) == b"OK"]
+
+        def restart(node):
+            node.terminate()
+            node.start()
+
+        cluster.start()
+        for node in cluster.nodes:
+            configure(node, "first")
+            restart(node)
+        configure(one, "second")
+        one.server.signal(signal.SIGHUP)
+        wait_until(lambda: accepted(one) == accepted(other) == ["second"], 10, "both have the reloaded password")
+        configure(one, "third")
+        restart(one)
+        equal(accepted(one), ["third"], "after a restart with another password")
+        with one.connect() as link:
+            link.ok("AUTH", "third")
+            link.ok("ACL", "SETUSER", "default", "-flushall")
+        wait_until(lambda: accepted(other) == ["third"], 10, "the other node does not go back to its first password")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")

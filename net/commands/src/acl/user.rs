@@ -29,7 +29,7 @@ impl Password {
     }
 
     /// Reads what [`hash`](Self::hash) writes.
-    fn from_hash(text: &[u8]) -> Option<Self> {
+    pub fn from_hash(text: &[u8]) -> Option<Self> {
         let is_small = !text.iter().any(u8::is_ascii_uppercase);
         parse_hex(text).filter(|_| is_small).map(Self)
     }
@@ -355,7 +355,7 @@ impl User {
         }
     }
 
-    fn remove_password(&mut self, password: Password) -> Result<(), RuleError> {
+    pub(super) fn remove_password(&mut self, password: Password) -> Result<(), RuleError> {
         let place = self.passwords.iter().position(|one| *one == password);
         self.passwords
             .remove(place.ok_or(RuleError::NoSuchPassword)?);

@@ -96,6 +96,13 @@ impl Users {
         self.insert(user);
     }
 
+    /// Takes a password from the default user, if it has that one.
+    pub fn remove_default_password(&mut self, password: Password) {
+        let mut user = User::clone(self.default_user());
+        let _ = user.remove_password(password);
+        self.insert(user);
+    }
+
     /// Makes the user with this name the same as in `other`, also if it is missing there.
     pub fn take_from(&mut self, other: &Self, name: &[u8]) {
         match other.get(name) {
@@ -130,8 +137,12 @@ impl Users {
             .map_or(self.next_number, |user| user.number());
         let mut user = User::new(name, number);
         let rules: Vec<&[u8]> = words.collect();
+        let is_revoked =
+            configured.is_some_and(|own| !self.default_user().passwords().contains(&own));
         for rule in merge_selectors(&rules).unwrap_or_default() {
             match rule.strip_prefix(CONFIGURED) {
+                // The other node's password has replaced this node's, which must not come back.
+                Some(other @ [b'#', ..]) if is_revoked => _ = user.set(other),
                 Some(other) => user.add_configured(configured, other),
                 None => _ = user.set(&rule),
             }

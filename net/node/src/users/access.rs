@@ -2,7 +2,7 @@
 //!
 //! Each connection caches its user, and looks it up again when the generation has changed: when it is next
 //! served, or at the next tick if it is idle. In a cluster, a change by ACL is saved in the node directory and
-//! sent to all other nodes, and so is CONFIG SET requirepass. The password that a node is started with is its own.
+//! sent to all other nodes, and so is CONFIG SET requirepass. The password in a node's configuration is its own.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -22,6 +22,8 @@ use crate::locks::lock;
 
 /// The file in the node directory with the latest change of each user.
 const RECORDS_NAME: &str = "users.records";
+/// The file there with the hash of the last password that was read on SIGHUP.
+const RELOADED_NAME: &str = "password.reloaded";
 /// A user's record must fit one message to other nodes.
 const LINE_BYTES_MAX: usize = 1_000_000;
 
@@ -31,8 +33,8 @@ pub(crate) struct Access {
     generation: AtomicU64,
     /// `requirepass`, for when a file says nothing of the default user.
     password: Mutex<Option<Password>>,
-    /// The same at the start. Records have a mark in its place, which each node reads as its own.
-    configured: Option<Password>,
+    /// The same without CONFIG SET. Records have a mark in its place, which each node reads as its own.
+    configured: Mutex<Option<Password>>,
     file: Option<PathBuf>,
     log: Mutex<AclLog>,
     cluster: Option<Arc<ClusterUsers>>,
@@ -67,7 +69,7 @@ impl Access {
             users: Mutex::default(),
             generation: AtomicU64::new(0),
             password: Mutex::new(password),
-            configured: password,
+            configured: Mutex::new(password),
             file: file.map(Path::to_owned),
             log: Mutex::default(),
             cluster: cluster.map(|(own, directory)| {
@@ -91,8 +93,10 @@ impl Access {
             match access.host.read(&path) {
                 Ok(text) => {
                     let of_file = access.users();
+                    access.add_configured();
                     access.merge(&text);
                     access.prefer_file(&of_file);
+                    access.revoke_reloaded(&of_file);
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
@@ -102,11 +106,16 @@ impl Access {
             }
             access.save_seen_file();
         }
-        // The configured password always works after a start, so that the operator is not locked out.
-        if let Some(password) = password {
-            access.update_always(|users| users.add_default_password(password));
-        }
+        access.add_configured();
         Ok(access)
+    }
+
+    /// The configured password always works after a start, so that the operator is not locked out.
+    fn add_configured(&self) {
+        let configured = *lock(&self.configured);
+        if let Some(password) = configured {
+            self.update_always(|users| users.add_default_password(password));
+        }
     }
 
     #[inline]
@@ -163,6 +172,33 @@ impl Access {
 
     /// Takes the password of a configuration that was read again. Without one the ACL file's default user counts, as at a start.
     pub(crate) fn reload_password(&self, password: Option<Password>) {
+        // First, so that the record has the password itself, and all nodes get it.
+        self.apply_reloaded(password);
+        *lock(&self.configured) = password;
+        if let (Some(path), Some(password)) = (self.reloaded_path(), password) {
+            let saved = self.host.replace(&path, password.hash().as_bytes());
+            saved.unwrap_or_else(|error| tracing::error!("{}: {error}", path.display()));
+        }
+    }
+
+    /// The records keep a reloaded password, but it must not outlive the configuration that it came from.
+    fn revoke_reloaded(&self, of_file: &Users) {
+        let hash = self
+            .reloaded_path()
+            .and_then(|path| self.host.read(&path).ok());
+        if let Some(reloaded) = hash.and_then(|hash| Password::from_hash(&hash))
+            && lock(&self.password).is_some()
+            && !of_file.default_user().passwords().contains(&reloaded)
+        {
+            self.update_always(|users| users.remove_default_password(reloaded));
+        }
+    }
+
+    fn reloaded_path(&self) -> Option<PathBuf> {
+        Some(lock(&self.cluster.as_ref()?.path).with_file_name(RELOADED_NAME))
+    }
+
+    fn apply_reloaded(&self, password: Option<Password>) {
         if password.is_some() || self.file.is_none() {
             return self.set_password(password);
         }
@@ -356,7 +392,7 @@ impl Access {
             let names = records.merge(text);
             is_news = !names.is_empty();
             for name in &names {
-                records.apply(name, users, self.configured);
+                records.apply(name, users, *lock(&self.configured));
             }
         });
         if is_news {
@@ -367,7 +403,8 @@ impl Access {
     fn record_changes(&self, before: &Users, after: &Users, unix_ms: u64) {
         if let Some(cluster) = &self.cluster {
             let mut records = lock(&cluster.records);
-            let is_changed = records.note(before, after, cluster.own, self.configured, unix_ms);
+            let is_changed =
+                records.note(before, after, cluster.own, *lock(&self.configured), unix_ms);
             drop(records);
             if is_changed {
                 cluster.own_changes.fetch_add(1, Ordering::Relaxed);
