@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import signal
 from concurrent.futures import ThreadPoolExecutor
 
 from checks import check
@@ -131,3 +132,25 @@ def a_share_that_is_full_at_the_replica_stops_no_other(context):
         run_until_refused(link, itertools.repeat(("RPUSH", QUEUE, job(0))), 200)
         equal([link.call("SET", f"{name}{{t}}", 1) for name in ("early", "late", "other")], [b"OK"] * 3, "their writes")
         require(is_error(link.call("RPUSH", QUEUE, job(0)), "OOM"), "the full share takes a write")
+
+
+@check(timeout=120, **ONCE)
+def workers_go_on_while_the_new_copies_of_a_drain_do_not_fit(context):
+    queues = [f"{{{number}}}" for number in range(100)]
+    with Cluster(context, 3, max_memory="32MiB", eviction="noeviction", share="default CONFIRM replicas") as cluster:
+        first, second, leaver = cluster.nodes
+        cluster.wait_still(first, 1)
+        with first.connect(30) as link:
+            for queue, _ in itertools.product(queues, range(3)):
+                link.ok("RPUSH", queue, *map(job, range(100)))
+            leaver.server.signal(signal.SIGTERM)
+            wait_until(lambda: all("memory" in str(node.status()["waiting_for"]) for node in (first, second)), 15, "the others are full")
+            for queue in queues:
+                equal(link.call("LMOVE", queue, queue, "LEFT", "RIGHT"), job(0), f"a move in {queue}")
+            for queue, _ in itertools.product(queues, range(2)):
+                equal(len(link.ok("LPOP", queue, 100)), 100, f"jobs from {queue}")
+            # Now the copies fit.
+            equal(leaver.server.wait(15), 0, "the exit code")
+            for queue in queues:
+                equal(link.call("RPOP", queue), job(0), f"the last job of {queue}")
+        cluster.verify()

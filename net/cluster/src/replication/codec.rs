@@ -74,6 +74,8 @@ const MISSING: u8 = 7;
 const SYNC_RATE: u8 = 8;
 const HAS_FLASH: u8 = 9;
 const ROOMS: u8 = 10;
+const SYNC_PAUSED: u8 = 11;
+const SYNC_RESUMED: u8 = 12;
 
 const FROM_NOTHING: u8 = 0;
 const FROM_SEQ: u8 = 1;
@@ -477,17 +479,13 @@ impl ControlSink for ControlEncoder<'_> {
             }
             Control::Fetch { range, term, key } | Control::Missing { range, term, key } => {
                 let is_fetch = matches!(control, Control::Fetch { .. });
-                out.put_u8(if is_fetch { FETCH } else { MISSING });
-                range.write(out);
-                term.write(out);
+                encode_about(if is_fetch { FETCH } else { MISSING }, *range, *term, out);
                 encode_key(key, out);
             }
             Control::FetchEnd => out.put_u8(FETCH_END),
-            Control::Refuse { range, term } => {
-                out.put_u8(REFUSE);
-                range.write(out);
-                term.write(out);
-            }
+            Control::Refuse { range, term } => encode_about(REFUSE, *range, *term, out),
+            Control::SyncPaused { range, term } => encode_about(SYNC_PAUSED, *range, *term, out),
+            Control::SyncResumed { range, term } => encode_about(SYNC_RESUMED, *range, *term, out),
             Control::Reset => out.put_u8(RESET),
             Control::HasFlash => out.put_u8(HAS_FLASH),
             Control::SyncRate(rate) => {
@@ -500,6 +498,12 @@ impl ControlSink for ControlEncoder<'_> {
             }
         }
     }
+}
+
+fn encode_about(kind: u8, range: Range, term: Term, out: &mut Vec<u8>) {
+    out.put_u8(kind);
+    range.write(out);
+    term.write(out);
 }
 
 /// Reads one message from the front of `input`, and gives it to `sink`.
@@ -542,10 +546,14 @@ pub fn decode_control(
             });
         }
         FETCH_END => sink.control(&Control::FetchEnd),
-        REFUSE => {
+        REFUSE | SYNC_PAUSED | SYNC_RESUMED => {
             let range = Field::read(input)?;
             let term = Field::read(input)?;
-            sink.control(&Control::Refuse { range, term });
+            sink.control(&match kind {
+                REFUSE => Control::Refuse { range, term },
+                SYNC_PAUSED => Control::SyncPaused { range, term },
+                _ => Control::SyncResumed { range, term },
+            });
         }
         RESET => sink.control(&Control::Reset),
         HAS_FLASH => sink.control(&Control::HasFlash),
@@ -946,6 +954,8 @@ mod tests {
             Control::Reset,
             Control::SyncRate(1 << 40),
             Control::HasFlash,
+            Control::SyncPaused { range, term },
+            Control::SyncResumed { range, term },
             Control::Rooms(&[super::super::Room::AMPLE; 16]),
         ]
     }
@@ -1040,7 +1050,7 @@ mod tests {
         assert_eq!(result, Err(ReplicationError::OutOfRange));
         for bytes in [
             &[0u8][..],
-            &[super::ROOMS + 1],
+            &[super::SYNC_RESUMED + 1],
             &[1, 255, 255],
             &[4 + 1, 255, 255],
         ] {

@@ -238,6 +238,10 @@ pub enum Control<'a> {
     HasFlash,
     /// What the follower has room for from now on.
     Rooms(&'a ShareRooms),
+    /// A learner lacks room for some items of a finished full sync. Its copy stays incomplete until it gets another `SyncEnd`.
+    SyncPaused { range: Range, term: Term },
+    /// It has these items now, and asks for that `SyncEnd`.
+    SyncResumed { range: Range, term: Term },
 }
 
 /// What a copy has, as it answers an offer.

@@ -398,7 +398,7 @@ impl Replication {
             }
         }
         for source in &mut self.sources {
-            source.tick(&self.copies, now);
+            source.tick(&self.copies, store, now);
         }
         self.copies.tick(now);
         if self.copies.awaits_values {

@@ -157,6 +157,11 @@ pub trait Store {
         false
     }
 
+    /// About how many more bytes fit under a key that may not be evicted.
+    fn room_for(&self, _range: Range, _key: &[u8]) -> usize {
+        0
+    }
+
     /// Lets the writes until [`end_claim`](Self::end_claim) use all of the reserve, if this is such a key and memory is low.
     fn claim_reserve(&mut self, _range: Range, _key: &[u8]) -> bool {
         false

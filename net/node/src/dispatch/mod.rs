@@ -562,10 +562,13 @@ impl<'n> Dispatcher<'n> {
             true => shards.shares_of(&mut call.spec.stored_keys_in(call.argv.args)),
             false => ShareSet::EMPTY,
         };
-        // Redis refuses these, but a failover can fill a share, and then they are the way out.
-        let _moving = (call.spec.moves_element() && !budget.is_node_full())
-            .then(|| budget.claim_in(shares, Writes::Freeing(0), shards));
-        if stores && !is_memcached && chains.is_empty() && budget.is_reserve_low(shares, shards) {
+        // Redis refuses these. But they are the way out if a failover has filled a share, or new copies have filled the node.
+        let may_move = !budget.is_node_full() || self.confirmations.shares.is_some();
+        let moving = (call.spec.moves_element() && may_move)
+            .then(|| budget.claim_in(shares, Writes::Freeing(0), shards))
+            .flatten();
+        let is_checked = stores && moving.is_none() && !is_memcached && chains.is_empty();
+        if is_checked && budget.is_reserve_low(shares, shards) {
             with_sink(*call.form, out, |sink| {
                 sink.error(&CommandError::OutOfMemory);
             });

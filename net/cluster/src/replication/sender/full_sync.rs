@@ -40,6 +40,14 @@ impl FullSync {
         }
     }
 
+    /// One that has only its end to send. No follower has its name, so a later session can't go on with it.
+    pub(super) fn finished() -> Self {
+        Self {
+            walk: Walk::Ended,
+            ..Self::new(u64::MAX)
+        }
+    }
+
     /// Goes back to what was acknowledged.
     pub(super) fn rewind(&mut self) {
         self.walk = self.acked;

@@ -1,6 +1,7 @@
 //! Handles what a follower's core tells the primary's.
 
-use super::followed::{Pending, Stage};
+use super::followed::{Followed, Pending, Stage};
+use super::full_sync::FullSync;
 use super::sent_keys::SentKeys;
 use super::{Fetch, FollowerSender};
 use crate::replication::copies::Copies;
@@ -69,12 +70,31 @@ impl FollowerSender {
                     self.give_up(range);
                 }
             }
+            Control::SyncPaused { range, term } => {
+                if let Some(followed) = self.following(range, term, copies) {
+                    followed.may_take_over = false;
+                }
+            }
+            Control::SyncResumed { range, term } => {
+                if let Some(followed) = self.following(range, term, copies)
+                    && !followed.may_take_over
+                {
+                    followed.stage = Stage::Syncing;
+                    followed.sync = Some(Box::new(FullSync::finished()));
+                    (self.wants_sync, self.needs_attention) = (true, true);
+                }
+            }
             Control::SyncRate(rate) => self.sync_rate_max = rate.max(SYNC_RATE_MIN),
             Control::HasFlash => self.has_flash = true,
             Control::Rooms(rooms) => self.rooms = *rooms,
             // The caller numbers the sessions, and begins a new one.
             Control::Reset => {}
         }
+    }
+
+    fn following(&mut self, range: Range, term: Term, copies: &Copies) -> Option<&mut Followed> {
+        (self.of_range(copies, range))
+            .filter(|one| one.term == term && one.stage == Stage::Following)
     }
 
     fn acknowledge(&mut self, number: u64, now: Time) {

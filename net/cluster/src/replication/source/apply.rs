@@ -147,6 +147,7 @@ impl Source {
             }
             EntryKind::SyncBegin { sync, history } => {
                 self.unended_syncs.remove(entry.range);
+                self.paused_syncs.remove(entry.range);
                 copy.begin_sync(sync, entry.seq, history, context.log.head())
             }
             EntryKind::SyncEnd if self.missing.holds(entry.range, entry.term) => {
@@ -326,8 +327,9 @@ impl Source {
             context.store.delete(entry.range, key);
         }
         if is_lost && context.may_ask {
+            let room_bytes = context.store.room_for(entry.range, key);
             self.missing
-                .note_lost(entry.range, entry.term, key, context.now);
+                .note_lost(entry.range, entry.term, key, room_bytes, context.now);
             if let Some(copy) = context.copies.get_mut(entry.range) {
                 copy.note_lack_of_room(entry.seq);
             }

@@ -7,8 +7,13 @@ use crate::replication::copies::Copies;
 use crate::replication::copy::{Answer, RangeCopy};
 use crate::replication::key_set::KeySet;
 use crate::replication::limits::ACK_POSITIONS_MAX;
-use crate::replication::{Control, ControlSink, CopyPosition, Log, Room, ShareRooms, WriteKind};
+use crate::replication::{
+    Control, ControlSink, CopyPosition, Log, Role, Room, ShareRooms, WriteKind,
+};
 use crate::{NodeId, Range, RangeSet};
+
+/// The most syncs that one group of messages pauses, and the most that it resumes.
+const PAUSES_MAX: usize = 64;
 
 /// The result of polling for messages.
 pub(in crate::replication) struct Polled {
@@ -77,6 +82,7 @@ impl Source {
             sink.control(&Control::Refuse { range, term });
         }
         self.missing.ask(&mut sink);
+        self.pause_and_resume_syncs(copies, &mut sink);
         polled.divergent = self.continue_rewinding(own, copies, log, keys, &mut sink);
         if !self.answers.is_empty() {
             self.send_answers(copies, &mut sink);
@@ -99,6 +105,38 @@ impl Source {
             polled.number = Some(self.number);
         }
         polled
+    }
+
+    /// Replies that need confirmation wait for each copy that may become complete. So a learner without room promises not to.
+    fn pause_and_resume_syncs(&mut self, copies: &Copies, sink: &mut Counting<'_>) {
+        let from = self.from;
+        let filled = |range| {
+            (copies.get(range)).filter(|copy| copy.source() == Some(from) && copy.is_filling())
+        };
+        if self.has_confirmed_shares && !self.unended_syncs.is_empty() && self.missing.lacks_room()
+        {
+            let unended = self.unended_syncs.clone();
+            let learners =
+                (unended.iter().filter_map(filled)).filter(|copy| copy.role() == Role::Learner);
+            for &RangeCopy { range, term, .. } in learners.take(PAUSES_MAX) {
+                self.unended_syncs.remove(range);
+                self.paused_syncs.insert(range);
+                sink.control(&Control::SyncPaused { range, term });
+            }
+        }
+        if !self.paused_syncs.is_empty() {
+            let (paused, waiting) = (self.paused_syncs.clone(), self.missing.ranges());
+            for range in paused
+                .iter()
+                .filter(|&range| !waiting.contains(range))
+                .take(PAUSES_MAX)
+            {
+                self.paused_syncs.remove(range);
+                if let Some(&RangeCopy { term, .. }) = filled(range) {
+                    sink.control(&Control::SyncResumed { range, term });
+                }
+            }
+        }
     }
 
     fn tell_rooms(&mut self, mut rooms: ShareRooms, copies: &Copies, sink: &mut Counting<'_>) {

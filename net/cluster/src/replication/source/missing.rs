@@ -7,7 +7,7 @@
 //! A value on flash only lacks its stamp. The follower keeps it, and asks for it however many others it is waiting for.
 //!
 //! A value that had no room and may not be evicted is missing too, whatever its size. The position waits until it is
-//! stored, however long that takes. Meanwhile the key may have its old value.
+//! stored, however long that takes. Meanwhile the key may have its old value. It is asked for sooner once memory has been freed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +17,9 @@ use crate::replication::limits::{
 };
 use crate::replication::{Control, ControlSink};
 use crate::{Range, RangeSet, Term, Time};
+
+/// A value that had no room is asked for early if the room has grown by this fraction.
+const ROOM_GROWTH_DIVISOR: usize = 8;
 
 /// The keys of one primary's core that are missing, or were lately.
 #[derive(Default)]
@@ -46,6 +49,8 @@ struct Missing {
     is_wanted: bool,
     /// It came, but there was no room. It is asked for again after `wait_ms`.
     is_lost: bool,
+    /// The room that was too little.
+    room_bytes: usize,
     /// When it was last wanted, or arrived.
     since: Time,
     /// The least time from an arrival to the next request.
@@ -55,6 +60,12 @@ struct Missing {
 impl Missing {
     fn has_waited(&self, now: Time) -> bool {
         now.ms_since(self.since) >= self.wait_ms
+    }
+
+    /// Whether another attempt is worth its traffic.
+    fn may_fit(&self, room_bytes: impl FnOnce() -> usize, now: Time) -> bool {
+        now.ms_since(self.since) >= MISSING_RETRY_MS
+            && room_bytes() > self.room_bytes + self.room_bytes / ROOM_GROWTH_DIVISOR
     }
 
     fn next_wait_ms(&self) -> u64 {
@@ -84,6 +95,7 @@ impl MissingKeys {
             term,
             is_wanted: true,
             is_lost: false,
+            room_bytes: 0,
             since: now,
             wait_ms,
         };
@@ -122,10 +134,17 @@ impl MissingKeys {
 
     /// There was no room for such a value.
     #[cold]
-    pub(super) fn note_lost(&mut self, range: Range, term: Term, key: &[u8], now: Time) {
+    pub(super) fn note_lost(
+        &mut self,
+        range: Range,
+        term: Term,
+        key: &[u8],
+        room_bytes: usize,
+        now: Time,
+    ) {
         self.insist(range, term, key, now);
         if let Some(missing) = self.awaited.get_mut(key) {
-            (missing.is_lost, missing.since) = (true, now);
+            (missing.is_lost, missing.room_bytes, missing.since) = (true, room_bytes, now);
         }
     }
 
@@ -191,6 +210,14 @@ impl MissingKeys {
                 .is_some_and(|next| (next.0, next.1) == (range, term))
     }
 
+    /// The ranges whose positions wait, in any term.
+    pub(super) fn ranges(&self) -> RangeSet {
+        let awaited = self.awaited.values().map(|missing| missing.range);
+        let mut ranges = self.overflowed.clone();
+        (awaited.chain(self.queued.iter().map(|one| one.0))).for_each(|range| ranges.insert(range));
+        ranges
+    }
+
     /// A new session sends the effects again that positions were waiting for.
     pub(super) fn begin_session(&mut self) {
         self.awaited.clear();
@@ -199,14 +226,21 @@ impl MissingKeys {
     }
 
     /// Makes requests due whose time has come. Forgets old keys, and those of ranges that are not followed any more.
-    pub(super) fn advance(&mut self, is_followed: impl Fn(Range, Term) -> bool, now: Time) {
+    pub(super) fn advance(
+        &mut self,
+        is_followed: impl Fn(Range, Term) -> bool,
+        room_for: impl Fn(Range, &[u8]) -> usize,
+        now: Time,
+    ) {
         if now.ms_since(self.checked) < MISSING_CHECKED_MS {
             return;
         }
         self.checked = now;
-        self.awaited.retain(|_, missing| {
+        self.awaited.retain(|key, missing| {
             let is_due = match missing.is_lost {
-                true => missing.has_waited(now),
+                true => {
+                    missing.has_waited(now) || missing.may_fit(|| room_for(missing.range, key), now)
+                }
                 false => now.ms_since(missing.since) >= STALL_MS,
             };
             if is_due {
@@ -251,6 +285,24 @@ impl MissingKeys {
 mod tests {
     use super::{MissingKeys, Range, Time};
     use crate::Epoch;
+
+    #[test]
+    fn a_lost_value_is_asked_for_soon_after_memory_was_freed() {
+        let (mut missing, range) = (MissingKeys::default(), Range::all().next().unwrap());
+        missing.note_lost(range, Epoch(1), b"key", 1_000, Time(0));
+        let mut is_asked_at = |ms, room_bytes| {
+            missing
+                .awaited
+                .values_mut()
+                .for_each(|one| one.is_wanted = false);
+            missing.advance(|_, _| true, |_, _| room_bytes, Time(ms));
+            missing.awaited.values().any(|one| one.is_wanted)
+        };
+        let seconds = Vec::from_iter((1..40).filter(|second| is_asked_at(second * 1_000, 1_100)));
+        assert_eq!(seconds, [1, 3, 7, 15, 31]);
+        assert!(is_asked_at(40_000, 1_200));
+        assert!(!is_asked_at(40_500, 1_200));
+    }
 
     #[test]
     fn keys_beyond_the_queue_come_with_a_new_session() {

@@ -73,6 +73,8 @@ pub(super) struct Source {
     missing: MissingKeys,
     /// Ranges whose full sync has sent everything, but whose copies are not complete until missing values arrive.
     unended_syncs: RangeSet,
+    /// The same once the primary was told that it need not wait for these copies.
+    paused_syncs: RangeSet,
     /// How many items this batch may still drop.
     droppable: usize,
     /// The pass over the log that asks for keys, if one runs.
@@ -124,6 +126,7 @@ impl Source {
             recency: None,
             missing: MissingKeys::default(),
             unended_syncs: RangeSet::EMPTY,
+            paused_syncs: RangeSet::EMPTY,
             droppable: 0,
             pass: None,
             is_fetch_answered: true,
@@ -188,7 +191,7 @@ impl Source {
         self.refusals.clear();
         self.changes = Vec::new();
         self.missing.begin_session();
-        self.unended_syncs = RangeSet::EMPTY;
+        (self.unended_syncs, self.paused_syncs) = (RangeSet::EMPTY, RangeSet::EMPTY);
         self.pass = None;
         self.needs_pass = false;
         self.is_fetch_answered = true;
@@ -218,12 +221,13 @@ impl Source {
     }
 
     /// Repeats requests for missing values when their time has come.
-    pub(super) fn tick(&mut self, copies: &Copies, now: Time) {
+    pub(super) fn tick(&mut self, copies: &Copies, store: &dyn Store, now: Time) {
         let is_followed = |range, term| {
             let copy = copies.get(range);
             copy.is_some_and(|copy| copy.source() == Some(self.from) && copy.term == term)
         };
-        self.missing.advance(is_followed, now);
+        let room_for = |range, key: &[u8]| store.room_for(range, key);
+        self.missing.advance(is_followed, room_for, now);
         if self.missing.needs_session() && !self.is_broken {
             self.break_session();
         }
