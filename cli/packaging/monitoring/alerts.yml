@@ -36,6 +36,11 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} cannot reach a quorum"}
+      - alert: FulmarMemberUnreachable
+        expr: fulmar_cluster_members_unreachable > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} cannot connect to {{ $value }} members"}
       - alert: FulmarDetour
         expr: fulmar_cluster_detour > 0
         for: 1m

@@ -35,6 +35,8 @@ pub(super) struct Status {
     #[serde(default)]
     pub(super) detours: Vec<Detour>,
     #[serde(default)]
+    unreachable: Vec<String>,
+    #[serde(default)]
     pub(super) step_down: bool,
 }
 
@@ -260,6 +262,12 @@ fn write_all(
             "detour:   {node} does not answer this node, which reaches it by way of {relay}"
         )?;
     }
+    for node in &status.unreachable {
+        writeln!(
+            out,
+            "broken:   no connection to {node} opens; check certificates and firewalls"
+        )?;
+    }
     for lag in &status.lag {
         let state = match (lag.disconnected, lag.incomplete) {
             (0, 0) => String::new(),
@@ -398,6 +406,7 @@ pub(super) mod tests {
             format_level: None,
             lag: Vec::new(),
             detours: Vec::new(),
+            unreachable: Vec::new(),
         }
     }
 

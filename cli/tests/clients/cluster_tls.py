@@ -2,6 +2,8 @@
 
 import json
 import os
+import shutil
+import signal
 import sys
 
 from certificates import Certificates
@@ -78,6 +80,34 @@ def operator(context):
         cluster.operator("failover", *options, node=second)
         cluster.operator("drain", *options, node=third, timeout=60)
         equal(len(status()["members"]), 2, "members after one has left")
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_member_with_a_foreign_certificate_is_reported(context):
+    with Certificates() as made, Certificates() as foreign, Cluster(context, 3, start=False, tls_cluster="only") as cluster:
+        healthy, _, odd = cluster.nodes
+
+        def install(source):
+            return {flag: shutil.copy(path, f"{made.authority}.{flag}") for flag, path in files(source).items()}
+
+        def reported():
+            with healthy.connect() as link:
+                link.call("MGET", *KEYS[:50])
+            return healthy.status()["unreachable"], healthy.metrics()["fulmar_cluster_members_unreachable"]
+
+        for node in cluster.nodes:
+            node.flags = install(made) if node is odd else files(made)
+        cluster.start()
+        name = odd.status()["node"]
+        install(foreign)
+        odd.server.signal(signal.SIGHUP)
+        healthy.kill()
+        healthy.start(wait=False)
+        wait_until(healthy.listens, 15, "it listens again")
+        wait_until(lambda: reported() == ([name], 1), 40, "the member is reported")
+        require(f"no connection to {name}" in cluster.operator("status", node=healthy), "the status does not name it")
+        install(made)
+        wait_until(lambda: reported() == ([], 0), 30, "the report ends")
 
 
 def start_with_tls_ports(cluster):

@@ -146,6 +146,7 @@ impl NodeHandle<'_, '_> {
             inexact_failovers: status.inexact_failovers,
             lags,
             detours: nodes.shared().detours.all(),
+            unreachable: nodes.shared().detours.unreachable(),
         }
     }
 }

@@ -314,7 +314,10 @@ impl<'n> RemoteNodes<'n> {
             let others = members.iter().map(|member| member.id);
             others.filter(|&id| id != self.shared.own).collect()
         });
-        self.shared.detours.set(self.core, self.links.detours());
+        let is_member =
+            |&node: &NodeId| view.is_some_and(|view| view.topology().member(node).is_some());
+        let unreachable = self.links.unreachable(self.now).filter(is_member);
+        (self.shared.detours).set(self.core, self.links.detours(), unreachable);
         if let Some(view) = self.view.get() {
             self.links
                 .retain(self.now, |node| view.topology().member(node).is_some());

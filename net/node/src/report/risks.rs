@@ -75,5 +75,9 @@ pub(crate) fn risks(overview: &Value) -> Vec<String> {
         !list(&status["detours"]).is_empty(),
         "Some nodes reach each other only through a third.",
     );
+    add(
+        !list(&status["unreachable"]).is_empty(),
+        "This node can't connect to some members, so commands on their keys fail here.",
+    );
     risks
 }

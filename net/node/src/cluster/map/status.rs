@@ -41,6 +41,8 @@ pub(crate) struct Progress {
     pub lags: Vec<NodeLag>,
     /// Nodes that are reached through another one, and through which.
     pub detours: Vec<(NodeId, NodeId)>,
+    /// Members to which no connection opens.
+    pub unreachable: Vec<NodeId>,
 }
 
 /// How far a follower is behind, summed over the cores of both nodes.
@@ -96,6 +98,7 @@ struct Status<'v> {
     aborted_hand_overs: u64,
     lag: Vec<LagStatus>,
     detours: Vec<DetourStatus>,
+    unreachable: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -291,6 +294,7 @@ impl ClusterView {
                     relay: relay.to_string(),
                 })
                 .collect(),
+            unreachable: progress.unreachable.iter().map(NodeId::to_string).collect(),
         };
         serde_json::to_string(&status).expect("structures of numbers and texts")
     }

@@ -13,6 +13,10 @@ use crate::host::ConnectionId;
 
 /// How long such a link may take to open before another node is tried.
 const DETOUR_MS_MAX: u64 = 300;
+/// So many failures in a row take longer than the removal of a dead member.
+const UNREACHABLE_FAILURES: u32 = 8;
+/// They count for this long after the link was last needed.
+const UNREACHABLE_MS: u64 = 10_000;
 
 impl Links {
     /// Starts links through one of `relays` to nodes that may be unreachable only from here.
@@ -94,6 +98,19 @@ impl Links {
     pub(crate) fn detours(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
         self.links.iter().filter_map(|link| match link.name.remote {
             Remote::Node(node) => Some((node, link.replaced_by?)),
+            Remote::Seed(_) => None,
+        })
+    }
+
+    /// The nodes to which no link opens, although one is needed. A node may be repeated.
+    pub(crate) fn unreachable(&self, now: Time) -> impl Iterator<Item = NodeId> {
+        let failing = self.links.iter().filter(move |link| {
+            link.name.relay.or(link.replaced_by).is_none()
+                && link.failures >= UNREACHABLE_FAILURES
+                && now.ms_since(link.used_at) < UNREACHABLE_MS
+        });
+        failing.filter_map(|link| match link.name.remote {
+            Remote::Node(node) => Some(node),
             Remote::Seed(_) => None,
         })
     }

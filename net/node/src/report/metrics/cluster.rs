@@ -6,6 +6,7 @@ use fulmar_cluster::placement::Shortage;
 use fulmar_shard::FollowerLag;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
@@ -133,6 +134,13 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
     }
     let help = "1 if this node reaches the member in the label node only through the member in the label relay";
     registry.register("detour", help, detours);
+    let unreachable_count = shared.detours.unreachable().len();
+    let help = "Members to which this node can't open a connection, not even through a third node";
+    registry.register(
+        "members_unreachable",
+        help,
+        ConstGauge::new(unreachable_count as u64),
+    );
     let Some(view) = shared.views.current() else {
         return;
     };
