@@ -179,10 +179,23 @@ def a_replaced_password_stays_revoked(context):
         configure(one, "third")
         restart(one)
         equal(accepted(one), ["third"], "after a restart with another password")
-        with one.connect() as link:
-            link.ok("AUTH", "third")
-            link.ok("ACL", "SETUSER", "default", "-flushall")
-        wait_until(lambda: accepted(other) == ["third"], 10, "the other node does not go back to its first password")
+        wait_until(lambda: accepted(other) == ["third"], 10, "the other node follows, and does not go back to its first password")
+        new = cluster.make_node()
+        configure(new, "third")
+        new.start()
+        wait_until(lambda: os.path.exists(f"{new.directory}/users.records"), 20, "a new node gets the users")
+        equal(accepted(new), ["third"], "at a new node")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def users_are_saved_once_the_disk_works_again(context):
+    with Cluster(context, 1) as cluster:
+        node, = cluster.nodes
+        os.mkdir(f"{node.directory}/users.records")
+        node.call("ACL", "SETUSER", "ann", "on")
+        wait_until(lambda: node.log_lines("cannot save the ACL users"), 5, "saving fails")
+        os.rmdir(f"{node.directory}/users.records")
+        wait_until(lambda: os.path.isfile(f"{node.directory}/users.records"), 10, "they are saved")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")

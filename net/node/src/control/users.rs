@@ -46,8 +46,11 @@ impl UsersExchange {
             .filter(|member| is_changed || !is_told(member))
             .map(|member| member.id)
             .collect();
-        if is_due && !heard.is_empty() {
+        if is_due {
             self.repeat_at = now.plus_ms(REPEAT_MS);
+            access.retry_saving();
+        }
+        if is_due && !heard.is_empty() {
             let chance = dispatcher.host().random() % heard.len() as u64;
             to.push(heard[usize::try_from(chance).expect("below a length")].id);
         }

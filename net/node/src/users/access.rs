@@ -22,8 +22,8 @@ use crate::locks::lock;
 
 /// The file in the node directory with the latest change of each user.
 const RECORDS_NAME: &str = "users.records";
-/// The file there with the hash of the last password that was read on SIGHUP.
-const RELOADED_NAME: &str = "password.reloaded";
+/// The file there with the hash of the password that the configuration had when it was last read.
+const SEEN_PASSWORD_NAME: &str = "password.seen";
 /// A user's record must fit one message to other nodes.
 const LINE_BYTES_MAX: usize = 1_000_000;
 
@@ -33,8 +33,8 @@ pub(crate) struct Access {
     generation: AtomicU64,
     /// `requirepass`, for when a file says nothing of the default user.
     password: Mutex<Option<Password>>,
-    /// The same without CONFIG SET. Records have a mark in its place, which each node reads as its own.
-    configured: Mutex<Option<Password>>,
+    /// The same at the start. Records have a mark in its place, which each node reads as its own `password`.
+    configured: Option<Password>,
     file: Option<PathBuf>,
     log: Mutex<AclLog>,
     cluster: Option<Arc<ClusterUsers>>,
@@ -48,6 +48,8 @@ struct ClusterUsers {
     own_changes: AtomicU64,
     /// There are unsaved changes, and a job is about to save them.
     is_to_write: AtomicBool,
+    /// The last attempt to save them has failed.
+    has_failed: AtomicBool,
     /// Their file. The lock is held while it is written.
     path: Mutex<PathBuf>,
 }
@@ -69,7 +71,7 @@ impl Access {
             users: Mutex::default(),
             generation: AtomicU64::new(0),
             password: Mutex::new(password),
-            configured: Mutex::new(password),
+            configured: password,
             file: file.map(Path::to_owned),
             log: Mutex::default(),
             cluster: cluster.map(|(own, directory)| {
@@ -78,6 +80,7 @@ impl Access {
                     records: Mutex::default(),
                     own_changes: AtomicU64::new(0),
                     is_to_write: AtomicBool::new(false),
+                    has_failed: AtomicBool::new(false),
                     path: Mutex::new(directory.join(RECORDS_NAME)),
                 })
             }),
@@ -96,7 +99,7 @@ impl Access {
                     access.add_configured();
                     access.merge(&text);
                     access.prefer_file(&of_file);
-                    access.revoke_reloaded(&of_file);
+                    access.revoke_replaced(&of_file);
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
@@ -105,6 +108,7 @@ impl Access {
                 }
             }
             access.save_seen_file();
+            access.save_seen_password(password);
         }
         access.add_configured();
         Ok(access)
@@ -112,8 +116,7 @@ impl Access {
 
     /// The configured password always works after a start, so that the operator is not locked out.
     fn add_configured(&self) {
-        let configured = *lock(&self.configured);
-        if let Some(password) = configured {
+        if let Some(password) = self.configured {
             self.update_always(|users| users.add_default_password(password));
         }
     }
@@ -172,30 +175,39 @@ impl Access {
 
     /// Takes the password of a configuration that was read again. Without one the ACL file's default user counts, as at a start.
     pub(crate) fn reload_password(&self, password: Option<Password>) {
-        // First, so that the record has the password itself, and all nodes get it.
         self.apply_reloaded(password);
-        *lock(&self.configured) = password;
-        if let (Some(path), Some(password)) = (self.reloaded_path(), password) {
+        self.save_seen_password(password);
+    }
+
+    /// The records can have a configured password itself, as after SIGHUP. It must not outlive its configuration.
+    fn revoke_replaced(&self, of_file: &Users) {
+        let hash = self
+            .seen_password_path()
+            .and_then(|path| self.host.read(&path).ok());
+        if let Some(replaced) = hash.and_then(|hash| Password::from_hash(&hash))
+            && let Some(configured) = self.configured.filter(|&one| one != replaced)
+            && self.users().default_user().passwords().contains(&replaced)
+            && !of_file.default_user().passwords().contains(&replaced)
+        {
+            let Ok(()) = self.update::<Infallible>(|before, users| {
+                users.remove_default_password(replaced);
+                users.add_default_password(configured);
+                // Only just later than the known record, so that changes made during this node's absence win.
+                self.record_changes(before, users, 0);
+                Ok(())
+            });
+        }
+    }
+
+    fn save_seen_password(&self, password: Option<Password>) {
+        if let Some((path, password)) = self.seen_password_path().zip(password) {
             let saved = self.host.replace(&path, password.hash().as_bytes());
             saved.unwrap_or_else(|error| tracing::error!("{}: {error}", path.display()));
         }
     }
 
-    /// The records keep a reloaded password, but it must not outlive the configuration that it came from.
-    fn revoke_reloaded(&self, of_file: &Users) {
-        let hash = self
-            .reloaded_path()
-            .and_then(|path| self.host.read(&path).ok());
-        if let Some(reloaded) = hash.and_then(|hash| Password::from_hash(&hash))
-            && lock(&self.password).is_some()
-            && !of_file.default_user().passwords().contains(&reloaded)
-        {
-            self.update_always(|users| users.remove_default_password(reloaded));
-        }
-    }
-
-    fn reloaded_path(&self) -> Option<PathBuf> {
-        Some(lock(&self.cluster.as_ref()?.path).with_file_name(RELOADED_NAME))
+    fn seen_password_path(&self) -> Option<PathBuf> {
+        Some(lock(&self.cluster.as_ref()?.path).with_file_name(SEEN_PASSWORD_NAME))
     }
 
     fn apply_reloaded(&self, password: Option<Password>) {
@@ -367,6 +379,15 @@ impl Access {
         cluster.map_or(0, |cluster| cluster.own_changes.load(Ordering::Relaxed))
     }
 
+    /// Saves the records again if that has failed.
+    pub(crate) fn retry_saving(&self) {
+        if let Some(cluster) = &self.cluster
+            && cluster.has_failed.load(Ordering::Relaxed)
+        {
+            cluster.keep(&self.host);
+        }
+    }
+
     /// Whether another node made the last change of the default user, and before this time.
     pub(crate) fn was_closed_before(&self, unix_ms: i64) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| {
@@ -392,7 +413,7 @@ impl Access {
             let names = records.merge(text);
             is_news = !names.is_empty();
             for name in &names {
-                records.apply(name, users, *lock(&self.configured));
+                records.apply(name, users, *lock(&self.password));
             }
         });
         if is_news {
@@ -403,8 +424,7 @@ impl Access {
     fn record_changes(&self, before: &Users, after: &Users, unix_ms: u64) {
         if let Some(cluster) = &self.cluster {
             let mut records = lock(&cluster.records);
-            let is_changed =
-                records.note(before, after, cluster.own, *lock(&self.configured), unix_ms);
+            let is_changed = records.note(before, after, cluster.own, self.configured, unix_ms);
             drop(records);
             if is_changed {
                 cluster.own_changes.fetch_add(1, Ordering::Relaxed);
@@ -425,12 +445,18 @@ impl ClusterUsers {
             let path = lock(&own.path);
             own.is_to_write.store(false, Ordering::Relaxed);
             let text = lock(&own.records).texts(usize::MAX).concat();
-            files
-                .replace(&path, &text)
-                .unwrap_or_else(|error| tracing::error!("cannot save the ACL users: {error}"));
+            own.note_saved(files.replace(&path, &text));
         });
         if let Err(error) = host.in_background("users", save) {
-            tracing::error!("cannot save the ACL users: {error}");
+            self.is_to_write.store(false, Ordering::Relaxed);
+            self.note_saved(Err(error));
+        }
+    }
+
+    fn note_saved(&self, outcome: io::Result<()>) {
+        let had_failed = self.has_failed.swap(outcome.is_err(), Ordering::Relaxed);
+        if let (Err(error), false) = (outcome, had_failed) {
+            tracing::error!("cannot save the ACL users, and will try again: {error}");
         }
     }
 }
