@@ -37,7 +37,7 @@ use clap_complete::Shell;
 use fulmar::{hidden, manual};
 use fulmar_server::machine::Granted;
 use fulmar_server::{Losses, Server, Shutdown, Summary};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 use signal_hook::iterator::Signals;
 
 use crate::log::{Format, Log};
@@ -201,6 +201,8 @@ fn serve(
     let mut reloader = Reloader::new(settings, started)?;
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
     let mut stops = Signals::new([SIGINT, SIGTERM])?;
+    // A write beyond the limit of file sizes then fails, instead of ending the process.
+    signal_hook::flag::register(SIGXFSZ, Arc::default())?;
     let server = Server::start(config)?;
     let summary = server.summary();
     let status = status(summary);

@@ -172,7 +172,6 @@ def old_and_damaged_files_are_left_alone(context):
 def a_failing_disk_stops_nothing(context):
     """A limit on the size of files stands for a full disk, and a file in the folder's place for one that can't be used."""
     def limit_files():
-        signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
         resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))
 
     folder = tempfile.mkdtemp()
