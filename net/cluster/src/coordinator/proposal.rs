@@ -161,9 +161,23 @@ impl ProposalSchedule {
         } else if topology.is_whole() || topology.layout() != before.layout() {
             // A standby takes the place of a lost copy for good, so waiting would save nothing.
             self.rebuild_now(now);
-        } else if topology.members().len() < before.members().len() {
+        } else if topology.members().len() < before.members().len()
+            && !self.has_replacement(topology, now)
+        {
             self.rebuild_at = now.plus_ms(rebuild_delay_ms);
         }
+    }
+
+    /// A node that replaces a dead one can join before that is removed.
+    fn has_replacement(&self, topology: &Topology, now: Time) -> bool {
+        let is_empty = |member: &Member| {
+            !member.is_vote_only()
+                && !topology
+                    .ranges()
+                    .any(|(_, copies)| copies.is_complete_at(member.id))
+        };
+        now.ms_since(self.joined_at) <= 2 * JOIN_GAP_MAX_MS
+            && topology.members().iter().any(is_empty)
     }
 }
 
