@@ -107,6 +107,8 @@ pub(crate) struct Control<'n> {
     wait_log: WaitLog,
     /// When a replica last had no memory for a value.
     lacked_room_at: Option<Time>,
+    /// Its state could not be written.
+    has_failing_disk: bool,
     /// Since when this node has served nothing.
     idle_since: Option<Time>,
     restart: Restart,
@@ -171,6 +173,7 @@ impl<'n> Control<'n> {
             admin_status: AdminStatus::default(),
             wait_log: WaitLog::default(),
             lacked_room_at: None,
+            has_failing_disk: false,
             idle_since: None,
             restart: Restart::default(),
             absence: absence::Absence::default(),
@@ -280,6 +283,8 @@ impl<'n> Control<'n> {
         if let Some(serial) = done.serial {
             self.coordinator.handle_persisted(now, serial);
         }
+        self.has_failing_disk =
+            done.serial.is_none() && (self.has_failing_disk || done.error.is_some());
         if let Some(error) = done.error {
             // Without the state on the disk, votes are not sent: for the others this node does not vote.
             tracing::error!(%error, "cannot write the node's state; retrying");

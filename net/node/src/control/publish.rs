@@ -27,6 +27,7 @@ const LEFT_INFORM_MS: u64 = 50;
 const NO_ROOM_MS: u64 = 5_000;
 const NO_ROOM: &str =
     "waiting for memory: its replicas don't fit --max-memory, and nothing may be evicted";
+const NO_DISK: &str = "waiting for its node directory to become writable; until then this node does not vote, which can block failovers";
 const MERGING: &str = "waiting for the primaries to take the keys and invalidations that only this node has; if this lasts, they lack memory, or this node cannot save a snapshot";
 
 impl Control<'_> {
@@ -94,6 +95,7 @@ impl Control<'_> {
                 "waiting for the writes of a node that has stepped down for lack of memory"
                     .to_owned()
             }
+            _ if self.has_failing_disk => NO_DISK.to_owned(),
             _ if self.lacks_room(now) && !Bug::HidesLackOfRoom.is_on() => NO_ROOM.to_owned(),
             _ if self.process.merges_count() > 0 => MERGING.to_owned(),
             _ if self.shared.admin.is_synced() => return None,
@@ -252,7 +254,8 @@ fn is_synced(view: &ClusterView) -> bool {
     {
         return copies == 0;
     }
-    copies > 0 && learned == 0 && view.own_copies_to_fill() == 0
+    // Other nodes may still be replacing the copies that this one had before its restart.
+    copies > 0 && learned == 0 && view.own_copies_to_fill() == 0 && !view.lacks_copies()
 }
 
 fn member_view(identity: &Identity, is_heard: bool) -> MemberView {

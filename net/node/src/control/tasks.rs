@@ -155,6 +155,11 @@ impl Control<'_> {
                 let level = topology.format_level();
                 tracing::warn!("--format-level has no effect: the cluster is at level {level}");
             }
+            // A node that only joins needs no flag, and then has the default.
+            None if ![1, topology.replicas_wanted()].contains(&self.shared.config.replicas) => {
+                let count = topology.replicas_wanted();
+                tracing::warn!("--replicas has no effect: the cluster was founded with {count}");
+            }
             None => {}
         }
         self.has_learners = topology

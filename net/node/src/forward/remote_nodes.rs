@@ -314,9 +314,8 @@ impl<'n> RemoteNodes<'n> {
             let others = members.iter().map(|member| member.id);
             others.filter(|&id| id != self.shared.own).collect()
         });
-        let is_member =
-            |&node: &NodeId| view.is_some_and(|view| view.topology().member(node).is_some());
-        let unreachable = self.links.unreachable(self.now).filter(is_member);
+        let is_heard = |&node: &NodeId| view.is_some_and(|view| view.is_heard(node));
+        let unreachable = self.links.unreachable(self.now).filter(is_heard);
         (self.shared.detours).set(self.core, self.links.detours(), unreachable);
         if let Some(view) = self.view.get() {
             self.links

@@ -171,6 +171,8 @@ pub(super) struct Work {
     pub(super) to_fill: Vec<usize>,
     /// The number of primaryships to be moved.
     pub(super) to_hand_over: usize,
+    /// Some range has fewer complete copies than it will have.
+    lacks_copies: bool,
 }
 
 impl ClusterView {
@@ -178,6 +180,11 @@ impl ClusterView {
     pub fn own_copies_to_fill(&self) -> usize {
         let rank = self.topology.rank(self.own);
         rank.map_or(0, |rank| self.work().to_fill[rank])
+    }
+
+    /// Whether some range has fewer complete copies than it will have.
+    pub fn lacks_copies(&self) -> bool {
+        self.work().lacks_copies
     }
 
     /// Whether any copy is still to be filled, or any range to be handed over.
@@ -209,10 +216,12 @@ impl ClusterView {
             let mut work = Work {
                 to_fill: vec![0; self.members.len()],
                 to_hand_over: 0,
+                lacks_copies: false,
             };
             for (range, wanted) in Range::all().zip(&target) {
                 let copies = self.topology.copies(range);
                 work.to_hand_over += usize::from(copies.primary != wanted.primary);
+                work.lacks_copies |= 1 + copies.replicas.len() < wanted.nodes().count();
                 for node in wanted.nodes() {
                     if !copies.is_complete_at(node)
                         && let Some(rank) = self.topology.rank(node)
