@@ -112,7 +112,7 @@ pub(super) const ACKS_CHECKED_MS: u64 = 1_000;
 pub const STALL_MS: u64 = 10_000;
 /// A key that is read all the time is reported to its copies again after this time, or sooner.
 pub const TOUCH_MS: u64 = 60_000;
-/// How often reads are reported.
+/// How often reads are reported, unless writes replace the items faster.
 pub const TOUCHES_REPORT_MS: u64 = 250;
 /// Size of the ring of read keys to be reported. At most half of it is filled between two reports.
 pub const TOUCHES_BYTES_MAX: usize = 256 * 1024;

@@ -4,8 +4,8 @@
 //! A key is reported once in a period, not at each read: a table remembers the reported keys until the period
 //! ends. A period is a minute. It ends earlier when an eighth of this core's items has moved to the front of
 //! the eviction order, by reads or writes. So a copy is never more than an eighth of the way closer to its
-//! eviction than its original, if both nodes replace their items equally fast. A period is not shorter than
-//! the time between two reports.
+//! eviction than its original, if both nodes replace their items equally fast. Reads alone don't make a period
+//! shorter than the time between two reports, or a small cache would report each of them.
 //!
 //! Keys to be reported wait in a ring. When half of it was filled since the last report, further reads are
 //! ignored; these keys are reported when they are read again.
@@ -16,6 +16,8 @@ use crate::{Range, Seq, Time};
 
 /// A period ends when this fraction of the items has moved to the front.
 const ITEMS_SHARE: usize = 8;
+/// Fewer writes end no period early.
+const WRITES_MIN: usize = 64;
 /// Most bytes that are added to the ring between two reports, so that every sender has time to read them.
 const BYTES_PER_REPORT: usize = TOUCHES_BYTES_MAX / 2;
 
@@ -26,9 +28,13 @@ pub(super) struct Touches {
     reported: Box<[u32]>,
     /// The number of the period.
     period: u32,
+    /// When a tick last began a period.
     began: Time,
     /// Items reported or written in this period.
     moved: usize,
+    /// Writes until this period ends.
+    writes_left: usize,
+    writes_per_period: usize,
     /// Bytes that may still be added before the next report.
     bytes_left: usize,
     filled_at: Time,
@@ -45,6 +51,8 @@ impl Touches {
             period: 1,
             began: Time(0),
             moved: 0,
+            writes_left: WRITES_MIN,
+            writes_per_period: WRITES_MIN,
             bytes_left: BYTES_PER_REPORT,
             filled_at: Time(0),
         }
@@ -66,6 +74,15 @@ impl Touches {
     #[inline]
     pub(super) fn note_write(&mut self) {
         self.moved += 1;
+        self.writes_left -= 1;
+        if self.writes_left == 0 {
+            self.begin_period();
+        }
+    }
+
+    fn begin_period(&mut self) {
+        self.period = self.period.wrapping_add(1);
+        (self.moved, self.writes_left) = (0, self.writes_per_period);
     }
 
     fn add(&mut self, range: Range, key: &[u8]) {
@@ -87,13 +104,18 @@ impl Touches {
             self.filled_at = now;
             self.bytes_left = BYTES_PER_REPORT;
         }
+        self.writes_per_period = (items_count / ITEMS_SHARE).max(WRITES_MIN);
         let ms = now.ms_since(self.began);
         let has_moved = ms >= TOUCHES_REPORT_MS && self.moved > items_count / ITEMS_SHARE;
         if ms >= TOUCH_MS || has_moved {
-            self.period = self.period.wrapping_add(1);
             self.began = now;
-            self.moved = 0;
+            self.begin_period();
         }
+    }
+
+    /// When this changes, a report is due.
+    pub(super) fn period(&self) -> u32 {
+        self.period
     }
 
     /// Where the next key will be.
@@ -181,6 +203,17 @@ mod tests {
         touches.advance(80, later);
         read(&mut touches, b"one");
         assert_eq!(reported(&touches).len(), 2);
+    }
+
+    #[test]
+    fn fast_writes_end_a_period_between_two_ticks() {
+        let mut touches = Touches::new();
+        touches.advance(8_000, Time(TOUCH_MS));
+        for _ in 0..3_000 {
+            read(&mut touches, b"one");
+            touches.note_write();
+        }
+        assert_eq!(reported(&touches).len(), 3);
     }
 
     #[test]

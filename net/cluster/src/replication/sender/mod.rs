@@ -84,7 +84,8 @@ pub(super) struct FollowerSender {
     last_receipt: u64,
     /// The place up to which read keys were reported, and when that last happened.
     touches_cursor: LogOffset,
-    touches_sent: Time,
+    /// When the last report of reads was sent, and in which period.
+    touches_sent: (Time, u32),
     /// Where the present report ends.
     touches_end: Option<LogOffset>,
     /// Whether there is something to tell about a followed range.
@@ -169,7 +170,7 @@ impl FollowerSender {
             gap_news: None,
             last_receipt: 0,
             touches_cursor: LogOffset(0),
-            touches_sent: Time(0),
+            touches_sent: (Time(0), 0),
             touches_end: None,
             needs_attention: false,
             has_reached: false,

@@ -264,8 +264,9 @@ impl FollowerSender {
 
     /// Reports from time to time which keys were read, as far as there is room.
     fn send_touches(&mut self, context: &SendContext<'_>, batch: &mut Batch<'_>) {
-        let is_busy = self.in_flight.len() > WINDOW_BATCHES_MAX / 4;
-        if is_busy || context.now.ms_since(self.touches_sent) < TOUCHES_REPORT_MS {
+        let (period, (sent_at, sent_in)) = (context.touches.period(), self.touches_sent);
+        let is_due = period != sent_in || context.now.ms_since(sent_at) >= TOUCHES_REPORT_MS;
+        if !is_due || self.in_flight.len() > WINDOW_BATCHES_MAX / 4 {
             return;
         }
         let end = *self
@@ -277,7 +278,7 @@ impl FollowerSender {
             }
             let next = context.touches.next(self.touches_cursor);
             let Some((range, key, next)) = next.filter(|(_, _, next)| *next <= end) else {
-                (self.touches_sent, self.touches_end) = (context.now, None);
+                (self.touches_sent, self.touches_end) = ((context.now, period), None);
                 return;
             };
             self.touches_cursor = next;
