@@ -139,10 +139,7 @@ impl Client {
         };
         // Else nobody could end the pause.
         let is_exempt = spec.name.starts_with("client") || spec.flags.contains(Flags::NO_AUTH);
-        let is_write = |spec: &CommandSpec, args: &[&[u8]]| match spec.scope {
-            Scope::Script => dispatcher.scripts.may_write(spec, args),
-            _ => spec.is_write() || spec.is_publish(),
-        };
+        let is_write = |spec: &CommandSpec, args: &[&[u8]]| pauses_as_write(spec, args, dispatcher);
         let is_exec = spec.id == CommandId::EXEC;
         let writes = is_write(spec, args) || is_exec && self.transaction.any_queued(is_write);
         // A Sentinel answers while its master is paused.
@@ -257,4 +254,16 @@ fn is_for_subscribers(spec: &CommandSpec) -> bool {
             spec.id,
             CommandId::PING | CommandId::QUIT | CommandId::RESET
         )
+}
+
+/// Whether CLIENT PAUSE WRITE applies to a command.
+pub(crate) fn pauses_as_write(
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    dispatcher: &Dispatcher<'_>,
+) -> bool {
+    match spec.scope {
+        Scope::Script => dispatcher.scripts.may_write(spec, args),
+        _ => spec.is_write() || spec.is_publish(),
+    }
 }

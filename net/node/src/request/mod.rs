@@ -17,7 +17,7 @@
 //! Most commands skip to the last step. A new step must therefore be named in [`Client::needs_no_checks`].
 
 mod acknowledgements;
-mod admit;
+pub(crate) mod admit;
 mod answer;
 mod client;
 mod confirmed;

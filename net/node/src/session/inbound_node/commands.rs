@@ -16,7 +16,7 @@ use fulmar_protocol::resp::{RespVersion, Slices};
 use fulmar_shard::Database;
 use fulmar_shard::{Bug, CopyReads, Input};
 
-use super::deferred::{DeferredCommand, State, ranges_of};
+use super::deferred::{DeferredCommand, State, is_held_by_pause, is_pause_on, ranges_of};
 use super::{InboundNodeSession, Phase};
 use crate::cluster::serving::Serving;
 use crate::dispatch::halt::{Attempt, Event, Halt};
@@ -43,7 +43,7 @@ const ASSEMBLIES_MAX: usize = 64;
 const BLOCKED_MAX: usize = 4_096;
 /// How often waiting commands are tried.
 const RETRY_MS: u64 = 4;
-/// How often their sender is told to go on waiting, while one of them takes steps.
+/// How often their sender is told to go on waiting, while one of them takes steps or clients are paused.
 const WORKING_MS: u64 = 500;
 
 /// A command of another node's client, without its arguments.
@@ -240,8 +240,16 @@ impl InboundNodeSession {
         let ranges = ranges_of(args, context.dispatcher);
         let contender =
             || Contender::Deferred(context.id, context.dispatcher.contenders.draw_ticket());
-        (!(self.deferred).try_push((forwarded, state), args, ranges, now, contender))
-            .then(|| stop_for(Event::Cluster, context))
+        if (self.deferred).try_push((forwarded, state), args, ranges, now, contender) {
+            return None;
+        }
+        if !is_pause_on(context.dispatcher) {
+            return Some(stop_for(Event::Cluster, context));
+        }
+        // A pause may last for minutes, and the link also carries replication.
+        let error = &fulmar_protocol::CommandError::TryAgain;
+        (context.dispatcher).refuse(None, error, forwarded.form(), context.output.replies());
+        None
     }
 
     /// Tries the waiting commands, if it is time to. If this must stop, returns why.
@@ -256,11 +264,12 @@ impl InboundNodeSession {
         }
         let is_node_busy =
             (context.dispatcher.nodes()).is_some_and(|nodes| nodes.is_slow(nodes.shared().own));
-        let mut stop = None;
+        let (is_paused, mut stop) = (is_pause_on(context.dispatcher), None);
         for mut command in self.deferred.take() {
             let is_delayed = self.deferred.delays(&command.ranges);
             let gap_ms = now.ms_since(std::mem::replace(&mut command.looked_at, now));
-            let is_served = command.state.is_busy() || is_delayed && self.deferred.is_busy();
+            let is_served =
+                is_paused || command.state.is_busy() || is_delayed && self.deferred.is_busy();
             if is_served && now.ms_since(command.since) >= WORKING_MS {
                 put_status(command.head.request, ForwardStatus::Working, epoch, context);
                 command.since = now;
@@ -599,6 +608,9 @@ impl InboundNodeSession {
             }
             _ => (None, args),
         };
+        if is_pause_on(context.dispatcher) && is_held_by_pause(args, context.dispatcher) {
+            return Err(Event::Cluster.into());
+        }
         debug_assert!(self.is_authenticated());
         debug_assert!(
             !self.client.transaction.is_open(),

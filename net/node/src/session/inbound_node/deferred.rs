@@ -1,4 +1,4 @@
-//! Commands of another node that wait here for a pause of writes, a long script, a topology or a quorum, or that
+//! Commands of another node that wait here for CLIENT PAUSE, a hand-over, a long script, a topology or a quorum, or that
 //! take several steps.
 //!
 //! They are not sent back, since later commands of the same client are already on their way and would overtake
@@ -13,14 +13,16 @@ use fulmar_commands::server::parse_eval;
 use fulmar_commands::table::{Merge, Scope, lookup};
 use fulmar_protocol::node::{AS_USER, AS_WAITER};
 
+use crate::cluster::view::Owner;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::Event;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::request::RunningJob;
+use crate::request::admit::pauses_as_write;
 use crate::shards::contenders::Contender;
 use crate::wire::pending::Pending;
 
-/// Beyond either limit the whole connection waits.
+/// Beyond either limit the whole connection waits, except during CLIENT PAUSE.
 const COMMANDS_MAX: usize = 4_096;
 const BYTES_MAX: usize = 4 << 20;
 
@@ -136,6 +138,28 @@ impl<H> Deferred<H> {
     pub(super) fn take(&mut self) -> VecDeque<DeferredCommand<H>> {
         std::mem::replace(self, Self::new()).commands
     }
+}
+
+/// Whether a CLIENT PAUSE is in force.
+#[inline]
+pub(super) fn is_pause_on(dispatcher: &Dispatcher<'_>) -> bool {
+    (dispatcher.process().clients.paused(dispatcher.now())).is_some()
+}
+
+/// Whether a command or a transaction waits for the end of CLIENT PAUSE.
+#[cold]
+pub(super) fn is_held_by_pause(args: &[&[u8]], dispatcher: &Dispatcher<'_>) -> bool {
+    let Some((_, only_writes)) = dispatcher.process().clients.paused(dispatcher.now()) else {
+        return false;
+    };
+    let is_write =
+        |args: &&[&[u8]]| lookup(args).is_ok_and(|spec| pauses_as_write(spec, args, dispatcher));
+    let commands = decode_transaction(args).unwrap_or_else(|| vec![args]);
+    // After a failover, its sender must learn the new primary at once.
+    let ranges = ranges_of(args, dispatcher);
+    let is_own = |range| (dispatcher.view()).is_some_and(|view| view.owner(range) == Owner::Own);
+    (!only_writes || commands.iter().any(is_write))
+        && (ranges.is_empty() || ranges.iter().any(is_own))
 }
 
 /// The ranges in which a command or a transaction must keep its place.

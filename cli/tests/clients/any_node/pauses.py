@@ -1,0 +1,67 @@
+"""CLIENT PAUSE at a primary also holds the commands that other nodes forward to it."""
+
+import time
+
+from checks import check
+from client_control import is_silent
+from cluster import Cluster
+from harness import require, wait_until
+from redis_py import equal
+from resp import encode
+
+ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
+
+
+def primary_and_other(cluster):
+    primary = cluster.owner_of("{a}")
+    return primary, next(node for node in cluster.nodes if node is not primary)
+
+
+@check(timeout=90, **ONCE)
+def forwarded_writes_wait_for_the_end(context):
+    writes = [[("INCR", "{a}count")] * 3, [("EVAL", "return redis.call('INCR', KEYS[1])", 1, "{a}script")],
+              [("MULTI",), ("INCR", "{a}multi"), ("EXEC",)]]
+    for layout in ("whole", "spread"):
+        with Cluster(context, 3, layout=layout) as cluster:
+            primary, other = primary_and_other(cluster)
+            with primary.connect() as operator, other.connect() as reader, other.connect() as first, other.connect() as second, \
+                    other.connect() as third:
+                operator.ok("CLIENT", "PAUSE", 60_000, "WRITE")
+                equal(reader.call("GET", "{a}count"), None, "a read during the pause")
+                for link, commands in zip((first, second, third), writes):
+                    link.send(b"".join(encode(*args) for args in commands))
+                # Longer than a forwarded command waits for anything else.
+                time.sleep(4)
+                require(is_silent(first) and is_silent(second), "a write has a reply")
+                equal(operator.ok("EXISTS", "{a}count", "{a}script", "{a}multi"), 0, "the written keys")
+                operator.ok("CLIENT", "UNPAUSE")
+                equal([link.reply() for link, commands in zip((first, second, third), writes) for _ in commands],
+                      [1, 2, 3, 1, b"OK", b"QUEUED", [1]], "the replies")
+                operator.ok("CLIENT", "PAUSE", 1_000)
+                reader.send(encode("GET", "{a}count"))
+                require(is_silent(reader), "a read has a reply")
+                equal(reader.reply(), b"3", "the reply after the pause")
+
+
+@check(timeout=60, **ONCE)
+def a_write_that_cannot_wait_is_refused(context):
+    with Cluster(context, 2, layout="whole") as cluster:
+        primary, other = primary_and_other(cluster)
+        with primary.connect() as operator, other.connect() as link:
+            operator.ok("CLIENT", "PAUSE", 60_000, "WRITE")
+            require("TRYAGAIN" in str(reply := link.call("SET", "long", "x" * 5_000_000)), reply)
+            operator.ok("CLIENT", "UNPAUSE")
+            equal(link.call("EXISTS", "long"), 0, "the refused key")
+
+
+@check(timeout=60, **ONCE)
+def paused_writes_follow_a_failover(context):
+    with Cluster(context, 3, replicas=2, layout="whole") as cluster:
+        primary, other = primary_and_other(cluster)
+        with primary.connect() as operator, other.connect(30) as link:
+            operator.ok("CLIENT", "PAUSE", 600_000, "WRITE")
+            link.send(encode("INCR", "count") * 3)
+            require(is_silent(link), "a write has a reply")
+            cluster.operator("failover", node=other)
+            wait_until(lambda: cluster.owner_of("count") is not primary, 20, "there is another primary")
+            equal([link.reply() for _ in range(3)], [1, 2, 3], "the replies")
