@@ -151,6 +151,11 @@ def configured_passwords(context):
         one.flags = {"requirepass": "fourth"}
         one.start()
         equal([enters(one, word) for word in ("third", "both", "fourth")], [False, False, True], "after CONFIG SET")
+        wait_until(lambda: enters(other, "fourth"), 5, "the other hears of it")
+        other.terminate()
+        other.start()
+        require(enters(other, "second"), "its configured password is refused")
+        equal([bool(node.log_lines("configured password is not the cluster's")) for node in cluster.nodes], [False, True], "the warnings")
 
 
 @check(timeout=60, shards=(1,), only="fulmar")

@@ -100,6 +100,7 @@ impl Access {
                     access.merge(&text);
                     access.prefer_file(&of_file);
                     access.revoke_replaced(&of_file);
+                    access.warn_of_stale_password();
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
@@ -118,6 +119,19 @@ impl Access {
     fn add_configured(&self) {
         if let Some(password) = self.configured {
             self.update_always(|users| users.add_default_password(password));
+        }
+    }
+
+    fn warn_of_stale_password(&self) {
+        let users = self.users();
+        let default = users.default_user();
+        if !default.takes_any_password()
+            && (self.configured).is_some_and(|one| !default.passwords().contains(&one))
+        {
+            tracing::warn!(
+                "the configured password is not the cluster's, but this node accepts it; if it was revoked, \
+                 update the configuration and send SIGHUP"
+            );
         }
     }
 
@@ -175,16 +189,25 @@ impl Access {
 
     /// Takes the password of a configuration that was read again. Without one the ACL file's default user counts, as at a start.
     pub(crate) fn reload_password(&self, password: Option<Password>) {
-        self.apply_reloaded(password);
-        self.save_seen_password(password);
+        if password.is_some() || self.file.is_none() {
+            self.set_password(password);
+            return self.save_seen_password(password);
+        }
+        *lock(&self.password) = None;
+        let taken = self.users_of_file().and_then(|of_file| {
+            self.change(|users| {
+                users.take_from(&of_file, of_file.default_user().name());
+                Ok(())
+            })
+        });
+        if let Err(error) = taken {
+            tracing::error!("the default user keeps its passwords: {error}");
+        }
     }
 
     /// The records can have a configured password itself, as after SIGHUP. It must not outlive its configuration.
     fn revoke_replaced(&self, of_file: &Users) {
-        let hash = self
-            .seen_password_path()
-            .and_then(|path| self.host.read(&path).ok());
-        if let Some(replaced) = hash.and_then(|hash| Password::from_hash(&hash))
+        if let Some(replaced) = self.seen_password()
             && let Some(configured) = self.configured.filter(|&one| one != replaced)
             && self.users().default_user().passwords().contains(&replaced)
             && !of_file.default_user().passwords().contains(&replaced)
@@ -199,8 +222,14 @@ impl Access {
         }
     }
 
+    fn seen_password(&self) -> Option<Password> {
+        Password::from_hash(&self.host.read(&self.seen_password_path()?).ok()?)
+    }
+
     fn save_seen_password(&self, password: Option<Password>) {
-        if let Some((path, password)) = self.seen_password_path().zip(password) {
+        if let Some((path, password)) = self.seen_password_path().zip(password)
+            && self.seen_password() != Some(password)
+        {
             let saved = self.host.replace(&path, password.hash().as_bytes());
             saved.unwrap_or_else(|error| tracing::error!("{}: {error}", path.display()));
         }
@@ -208,22 +237,6 @@ impl Access {
 
     fn seen_password_path(&self) -> Option<PathBuf> {
         Some(lock(&self.cluster.as_ref()?.path).with_file_name(SEEN_PASSWORD_NAME))
-    }
-
-    fn apply_reloaded(&self, password: Option<Password>) {
-        if password.is_some() || self.file.is_none() {
-            return self.set_password(password);
-        }
-        *lock(&self.password) = None;
-        let taken = self.users_of_file().and_then(|of_file| {
-            self.change(|users| {
-                users.take_from(&of_file, of_file.default_user().name());
-                Ok(())
-            })
-        });
-        if let Err(error) = taken {
-            tracing::error!("the default user keeps its passwords: {error}");
-        }
     }
 
     fn update_always(&self, change: impl FnOnce(&mut Users)) {
