@@ -58,6 +58,10 @@ impl Host for System {
             .map(drop)
     }
 
+    fn return_freed_memory(&self) {
+        machine::allocator::trim_soon();
+    }
+
     fn note_stopping(&self) {
         *(self.is_stopping.lock()).unwrap_or_else(PoisonError::into_inner) = true;
         self.stopping.notify_all();

@@ -2,13 +2,17 @@
 
 import collections
 import contextlib
+import itertools
 import socket
 import ssl
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from certificates import Certificates
 from checks import check
+from cluster import fields
 from harness import Skip, free_port, raise_nofile_limit, require, status_field
+from keeping.data import send_all
 from limit.long_values import SPIN, fill
 from resp import Connection, encode
 
@@ -154,6 +158,61 @@ def a_message_for_all_evicts_little(context):
             message = encode("message", "all", text)
             require(all(link.makefile("rb").read(len(message)) == message for link in links), "a message is wrong")
         require(first.ok("DBSIZE") > keys_count * 2 / 3, f"{first.ok('DBSIZE')} of {keys_count} keys are left")
+
+
+def listen_to_evictions(first, links, how):
+    """Replaces all keys by short ones, and lets the clients hear of each eviction."""
+    for lap in range(30):
+        first.ok("EVAL", "for n = 1, 10000 do redis.call('SET', ARGV[1] .. n, ARGV[2]) end", 0, f"{lap:032}:", "v" * 150)
+    first.ok("CONFIG", "SET", "notify-keyspace-events", "Ee")
+    for link in links:
+        link.sendall(encode("HELLO", 3) + encode(*how))
+        link.recv(1_000)
+
+
+def lines_until(link, last):
+    return list(itertools.takewhile(last.__ne__, link.makefile("rb")))
+
+
+def evicted_count(link):
+    return int(fields(link.ok("INFO", "stats"))["evicted_keys"])
+
+
+TRACK, SUBSCRIBE = ("CLIENT", "TRACKING", "ON", "BCAST"), ("SUBSCRIBE", "__keyevent@0__:evicted")
+
+
+@check(timeout=180, shards=(2,), dispatch=("borrow",), only="fulmar", alone=True)
+def unread_messages_about_evictions_do_not_empty_the_cache(context):
+    for how, count in (TRACK, 10), (TRACK, 100), (SUBSCRIBE, 10), (SUBSCRIBE, 100):
+        with crowd(context, "allkeys-lru", count) as (first, links):
+            listen_to_evictions(first, links, how)
+            keys_count = first.ok("DBSIZE")
+            for start in range(0, 150_000, 1_000):
+                send_all(first, (("SET", f"{number:038}", "v" * 150) for number in range(start, start + 1_000)))
+                require(first.ok("DBSIZE") > keys_count / 5, f"{how}: {first.ok('DBSIZE')} of {keys_count} keys are left")
+
+
+@check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar", alone=True)
+def one_invalidation_stands_for_a_flood(context):
+    with crowd(context, "allkeys-lru", 200) as (first, links):
+        listen_to_evictions(first, links, TRACK)
+        first.ok("SET", "long", "v" * (8 << 20))
+        for link in links:
+            link.sendall(encode("PING"))
+            require(b"_\r\n" in lines_until(link, b"+PONG\r\n"), "a client has no invalidation of all keys")
+        require(len(first.ok("CLIENT", "LIST").splitlines()) == 201, "clients were disconnected")
+
+
+@check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar", alone=True)
+def prompt_subscribers_get_all_events_of_a_large_write(context):
+    with crowd(context, "allkeys-lru", 2) as (first, links), ThreadPoolExecutor() as pool:
+        listen_to_evictions(first, links, SUBSCRIBE)
+        before = evicted_count(first)
+        counts = [pool.submit(lambda link=link: lines_until(link, b"end\r\n").count(b"message\r\n")) for link in links]
+        first.ok("MSET", *(word for number in range(30_000) for word in (number, "v" * 200)))
+        least = evicted_count(first) - before
+        first.ok("PUBLISH", SUBSCRIBE[1], "end")
+        require(min(count.result() for count in counts) > least > 20_000, f"{[count.result() for count in counts]} of {least} events")
 
 
 @check(timeout=120, shards=(2,), only="fulmar", alone=True)

@@ -13,42 +13,110 @@
 //! ```
 //! When a client moves to another core, its mailbox moves with it. A mailbox is in the list at most twice, so the
 //! length of the list is limited by the number of connections. The messages that a client has not read yet
-//! are limited by the [`BufferLimit`]. Beyond it the client is disconnected, and no sender waits for it.
+//! are limited by the [`BufferLimit`]. Beyond it the client is disconnected, and no sender waits for it. The same happens
+//! when all mailboxes together have no [memory](super::mail_memory) left.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use fulmar_protocol::resp::RespVersion;
+use fulmar_shard::{Budget, LEASED_BYTES_MIN};
 
 use super::core_lists::CoreLists;
+use super::mail_memory::{MailCharge, MailMemory, Room};
 use crate::config::buffer_limit::BufferLimit;
 use crate::host::ConnectionId;
 use crate::locks::lock;
 use crate::wire::replies::Replies;
 use crate::wire::segment::Shared;
 
-/// A message: an array in RESP2, a push in RESP3.
+/// What the allocation of a short message takes beside its text, and its place in a growing list.
+const MESSAGE_OVERHEAD_BYTES: usize = 32;
+const PLACE_BYTES: usize = size_of::<Push>() * 4 / 3;
+
+/// A text in RESP2 and in RESP3.
+type Versions = [&'static str; 2];
+
+/// A kind of message: an array in RESP2, a push in RESP3.
+#[derive(Debug)]
+pub(crate) struct PushKind {
+    heads: Versions,
+    /// The rest of one message that can stand for any number of others.
+    summary: Option<Versions>,
+}
+
+impl PushKind {
+    pub(crate) const fn new(heads: Versions) -> Self {
+        Self {
+            heads,
+            summary: None,
+        }
+    }
+
+    pub(crate) const fn with_summary(mut self, rest: Versions) -> Self {
+        self.summary = Some(rest);
+        self
+    }
+}
+
+/// What follows the head of a message. All receivers share it.
+#[derive(Clone, Debug)]
+pub(crate) enum Rest {
+    /// It is copied into each receiver's output.
+    Short(Arc<[u8]>),
+    /// It is sent from where it is, and counts towards the memory limit by itself.
+    Long(Arc<Shared>),
+}
+
+impl Rest {
+    pub(crate) fn new(bytes: Vec<u8>, budget: &Arc<Budget>) -> Self {
+        match bytes.len() < LEASED_BYTES_MIN {
+            true => Self::Short(bytes.into()),
+            false => Self::Long(Shared::new(bytes, budget)),
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Push {
-    /// The beginning in RESP2 and in RESP3, which differ.
-    pub(crate) heads: [&'static str; 2],
-    /// The rest, which all receivers share.
-    pub(crate) rest: Arc<Shared>,
+    pub(crate) kind: &'static PushKind,
+    pub(crate) rest: Rest,
 }
 
 impl Push {
     fn write_to(&self, out: &mut Replies, version: RespVersion) {
-        let [resp2, resp3] = self.heads;
-        let head = match version {
-            RespVersion::Resp2 => resp2,
-            RespVersion::Resp3 => resp3,
-        };
-        out.bytes.extend_from_slice(head.as_bytes());
-        out.append_shared(&self.rest);
+        out.bytes
+            .extend_from_slice(text_in(self.kind.heads, version));
+        match &self.rest {
+            Rest::Short(bytes) => out.bytes.extend_from_slice(bytes),
+            Rest::Long(shared) => out.append_shared(shared),
+        }
     }
 
-    fn bytes_count(&self) -> usize {
-        self.heads[0].len() + self.rest.bytes.len()
+    /// Its length, and how much of that is copied.
+    fn bytes(&self) -> (usize, usize) {
+        let head = self.kind.heads[0].len();
+        match &self.rest {
+            Rest::Short(bytes) => (head + bytes.len(), head + bytes.len()),
+            Rest::Long(shared) => (head + shared.bytes.len(), head),
+        }
+    }
+
+    /// About what it takes in a mailbox. A later receiver counts a part of the text too, since the first may read it sooner.
+    fn heap_bytes(&self) -> usize {
+        let Rest::Short(bytes) = &self.rest else {
+            return PLACE_BYTES;
+        };
+        // One of the owners may be the sender.
+        let receivers_count = (Arc::strong_count(bytes) - 1).max(1);
+        PLACE_BYTES + (bytes.len() + MESSAGE_OVERHEAD_BYTES) / receivers_count
+    }
+}
+
+pub(crate) fn text_in([resp2, resp3]: Versions, version: RespVersion) -> &'static [u8] {
+    match version {
+        RespVersion::Resp2 => resp2.as_bytes(),
+        RespVersion::Resp3 => resp3.as_bytes(),
     }
 }
 
@@ -68,8 +136,17 @@ struct Contents {
     /// The core that serves the client, and the connection there; `None` before it is served, and after its
     /// end.
     place: Option<(usize, ConnectionId)>,
+    mail: Mail,
+}
+
+#[derive(Debug, Default)]
+struct Mail {
     pushes: Vec<Push>,
+    /// Further messages of this kind were dropped, so its summary comes last.
+    summarized: Option<&'static PushKind>,
     bytes: usize,
+    copied_bytes: usize,
+    charge: MailCharge,
 }
 
 impl Mailbox {
@@ -83,9 +160,10 @@ impl Mailbox {
         self.is_overfull.load(Ordering::Relaxed)
     }
 
-    /// The length of its messages.
-    pub(crate) fn bytes(&self) -> usize {
-        lock(&self.contents).bytes
+    /// The length of its messages, and how much of that will be copied into the output.
+    pub(crate) fn bytes(&self) -> (usize, usize) {
+        let mail = &lock(&self.contents).mail;
+        (mail.bytes, mail.copied_bytes)
     }
 
     /// Whether the client is connected.
@@ -97,11 +175,20 @@ impl Mailbox {
     pub(crate) fn empty(&self, out: &mut Replies, version: RespVersion) {
         let mut contents = lock(&self.contents);
         self.has_some.store(false, Ordering::Relaxed);
-        contents.bytes = 0;
-        let pushes = std::mem::take(&mut contents.pushes);
+        let mail = std::mem::take(&mut contents.mail);
         // Other senders need not wait for the copying.
         drop(contents);
-        pushes.iter().for_each(|push| push.write_to(out, version));
+        for push in mail.pushes {
+            push.write_to(out, version);
+        }
+        if let Some(PushKind {
+            heads,
+            summary: Some(rest),
+        }) = mail.summarized
+        {
+            out.bytes.extend_from_slice(text_in(*heads, version));
+            out.bytes.extend_from_slice(text_in(*rest, version));
+        }
     }
 
     /// The client has disconnected.
@@ -113,6 +200,7 @@ impl Mailbox {
 /// The connections with messages in their mailboxes, by core.
 pub(crate) struct Pushes {
     pub(crate) lists: CoreLists<Notice>,
+    pub(crate) memory: Arc<MailMemory>,
     limit: Mutex<BufferLimit>,
     /// The hard limit in bytes; `usize::MAX`: none.
     bytes_max: AtomicUsize,
@@ -130,9 +218,10 @@ pub(crate) enum Notice {
 }
 
 impl Pushes {
-    pub(crate) fn new(cores_count: usize) -> Self {
+    pub(crate) fn new(cores_count: usize, budget: &Arc<Budget>) -> Self {
         let pushes = Self {
             lists: CoreLists::new(cores_count),
+            memory: MailMemory::new(budget),
             limit: Mutex::default(),
             bytes_max: AtomicUsize::new(0),
             soft_bytes_max: AtomicUsize::new(0),
@@ -165,17 +254,38 @@ impl Pushes {
         if contents.place.is_none() || mailbox.is_overfull() {
             return;
         }
-        contents.bytes += push.bytes_count();
-        if contents.bytes > self.bytes_max().0 {
-            mailbox.is_overfull.store(true, Ordering::Relaxed);
-            contents.pushes = Vec::new();
-        } else {
-            contents.pushes.push(push);
+        let (mail, has_summary) = (&mut contents.mail, push.kind.summary.is_some());
+        if has_summary && mail.summarized.is_some() {
+            return;
         }
-        // Its core may have seen it already, and left the messages for after a long reply.
-        if !mailbox.has_some.swap(true, Ordering::Relaxed) || mailbox.is_overfull() {
+        let (bytes, copied_bytes) = push.bytes();
+        mail.bytes += bytes;
+        mail.copied_bytes += copied_bytes;
+        match mail.charge.add(push.heap_bytes(), &self.memory) {
+            Room::Short | Room::None if has_summary => mail.summarized = Some(push.kind),
+            Room::Ample | Room::Short if mail.bytes <= self.bytes_max().0 => mail.pushes.push(push),
+            _ => return self.overflow(mailbox, &mut contents),
+        }
+        if !mailbox.has_some.swap(true, Ordering::Relaxed) {
             self.list(contents.place);
         }
+    }
+
+    /// Drops a client's messages, and has it disconnected.
+    pub(crate) fn drop_messages(&self, mailbox: &Mailbox) {
+        self.overflow(mailbox, &mut lock(&mailbox.contents));
+    }
+
+    fn overflow(&self, mailbox: &Mailbox, contents: &mut Contents) {
+        mailbox.is_overfull.store(true, Ordering::Relaxed);
+        mailbox.has_some.store(true, Ordering::Relaxed);
+        // The length stays for the log.
+        contents.mail = Mail {
+            bytes: contents.mail.bytes,
+            ..Mail::default()
+        };
+        // Its core may have seen it already, and left the messages for after a long reply.
+        self.list(contents.place);
     }
 
     /// The client is served by this core from now on, as this connection.
@@ -205,15 +315,22 @@ impl Pushes {
 mod tests {
     use fulmar_protocol::resp::RespVersion;
 
-    use super::{Mailbox, Notice, Push, Pushes};
+    use super::{Budget, Mailbox, Notice, Push, PushKind, Pushes};
     use crate::host::ConnectionId;
 
     const HEADS: [&str; 2] = ["*1\r\n", ">1\r\n"];
+    const PLAIN: PushKind = PushKind::new(HEADS);
+    const SUMMED: PushKind = PushKind::new(HEADS).with_summary(["$-1\r\n", "_\r\n"]);
+
+    fn with_free_memory(cores_count: usize, bytes: usize) -> Pushes {
+        let budget = Budget::new(bytes, 1, fulmar_engine::Eviction::Lru);
+        Pushes::new(cores_count, &budget)
+    }
 
     fn push(text: &str) -> Push {
         Push {
-            heads: HEADS,
-            rest: super::Shared::short(text.into()),
+            kind: &PLAIN,
+            rest: super::Rest::Short(text.as_bytes().into()),
         }
     }
 
@@ -225,7 +342,7 @@ mod tests {
 
     #[test]
     fn a_mailbox_is_listed_once_and_keeps_the_order() {
-        let (pushes, mailbox) = (Pushes::new(2), Mailbox::default());
+        let (pushes, mailbox) = (with_free_memory(2, 1 << 30), Mailbox::default());
         pushes.send(&mailbox, push("lost"));
         assert!(!mailbox.has_some(), "nobody is there yet");
         let id = ConnectionId::new(7, 0);
@@ -252,7 +369,7 @@ mod tests {
 
     #[test]
     fn a_mailbox_moves_with_its_client() {
-        let (pushes, mailbox) = (Pushes::new(2), Mailbox::default());
+        let (pushes, mailbox) = (with_free_memory(2, 1 << 30), Mailbox::default());
         pushes.place(&mailbox, 0, ConnectionId::new(1, 0));
         pushes.send(&mailbox, push(":1\r\n"));
         let id = ConnectionId::new(5, 0);
@@ -266,7 +383,7 @@ mod tests {
 
     #[test]
     fn what_is_too_much_is_dropped_at_once() {
-        let (pushes, mailbox) = (Pushes::new(1), Mailbox::default());
+        let (pushes, mailbox) = (with_free_memory(1, 1 << 30), Mailbox::default());
         pushes.place(&mailbox, 0, ConnectionId::new(1, 0));
         let large = push(&"x".repeat(pushes.bytes_max().0 / 4));
         for _ in 0..3 {
@@ -278,5 +395,32 @@ mod tests {
         assert!(mailbox.is_overfull());
         assert_eq!(pushes.lists.take(0).len(), 1, "its core must disconnect it");
         assert_eq!(contents(&mailbox, RespVersion::Resp2), "");
+    }
+
+    #[test]
+    fn all_mailboxes_together_are_bounded() {
+        for (kind, has_summary) in [(&SUMMED, true), (&PLAIN, false)] {
+            let pushes = with_free_memory(1, 0);
+            let mailboxes: Vec<_> = (0..100).map(|_| Mailbox::default()).collect();
+            for mailbox in &mailboxes {
+                pushes.place(mailbox, 0, ConnectionId::new(1, 0));
+            }
+            for _ in 0..10_000 {
+                let rest = push(":1\r\n").rest;
+                for mailbox in &mailboxes {
+                    let rest = rest.clone();
+                    pushes.send(mailbox, Push { kind, rest });
+                }
+            }
+            let (lost, kept): (Vec<_>, Vec<_>) =
+                mailboxes.iter().partition(|one| one.is_overfull());
+            assert_eq!(lost.is_empty(), has_summary);
+            assert!(kept.len() > 20, "the room of the lost ones is used again");
+            for text in kept.iter().map(|one| contents(one, RespVersion::Resp3)) {
+                assert_eq!(text.ends_with(":1\r\n>1\r\n_\r\n"), has_summary);
+                assert_eq!(text.matches(":1").count() < 10_000, has_summary);
+            }
+            assert!(!pushes.memory.settle(), "nothing is left");
+        }
     }
 }

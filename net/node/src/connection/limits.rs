@@ -92,16 +92,22 @@ impl Connection {
         };
         let pushes = &dispatcher.process().pushes;
         // Long replies have other limits.
-        let unread = self.unsent_bytes().min(self.output.pushed_bytes()) + mailbox.bytes();
+        let unsent = self.unsent_bytes().min(self.output.pushed_bytes());
+        let (queued, to_copy) = mailbox.bytes();
+        let (unread, copies) = (unsent + queued, unsent.min(self.accounted_bytes) + to_copy);
         let (hard, soft) = pushes.bytes_max();
         let now = dispatcher.now().time;
         self.reader.too_much_since =
             (unread > soft).then(|| self.reader.too_much_since.unwrap_or(now));
         let is_late = |since: Time| now.0 > since.0 + pushes.limit().soft_ms();
-        let reason = if mailbox.is_overfull() || unread > hard {
-            format!("more than {hard}")
+        let reason = if unread > hard {
+            format!("more than {hard} (client-output-buffer-limit pubsub)")
         } else if self.reader.too_much_since.is_some_and(is_late) {
-            format!("more than {soft} for too long")
+            format!("more than {soft} for too long (client-output-buffer-limit pubsub)")
+        } else if mailbox.is_overfull()
+            || to_copy > 0 && !dispatcher.memory.can_keep_messages(copies)
+        {
+            "and memory is short".to_owned()
         } else {
             dispatcher.memory.must_shed |=
                 unread > OUTPUT_BYTES_MAX && dispatcher.memory.are_buffers_large();
@@ -109,8 +115,7 @@ impl Connection {
         };
         tracing::warn!(
             client = %self.socket.address(),
-            "disconnected: the client has not read {unread} bytes of messages, {reason} (client-output-buffer-limit \
-             pubsub)"
+            "disconnected: the client has not read {unread} bytes of messages, {reason}"
         );
         self.abort();
     }

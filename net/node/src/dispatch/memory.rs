@@ -11,11 +11,14 @@ use fulmar_shard::{Account, Charge, ClientCharge, OVERDRAFT_BYTES_MAX, Shortage}
 
 use crate::process::Process;
 use crate::process::core_handle::CoreHandle;
+use crate::wire::output::OUTPUT_BYTES_MAX;
 
 /// The budget is told when the memory of a core's connections has grown by this much.
 const CHARGED_STEP_BYTES: usize = 128 * 1_024;
 /// Or has shrunk by this much, which is more than the buffers that come and go in a usual turn.
 const RETURNED_STEP_BYTES: usize = 512 * 1_024;
+/// So much of its freed buffers may stay resident until the heap's next regular trim.
+const FREED_BYTES_MAX: usize = 4 << 20;
 /// While memory is tight, the input of all clients gets this fraction of the limit, and at least so much on each core.
 const INPUT_DIVISOR: usize = 32;
 const INPUT_BYTES_MIN: usize = OVERDRAFT_BYTES_MAX / 4;
@@ -27,6 +30,8 @@ const TIGHT_BYTES: usize = OVERDRAFT_BYTES_MAX / 2;
 const HOLDING_BYTES: usize = 5 << 20;
 /// With less, commands that could wait without end are refused.
 const REFUSING_BYTES: usize = 3 << 20;
+/// No client is disconnected for so few unread messages.
+const FEW_MESSAGES_BYTES: usize = 16 << 10;
 /// The most pages that are emptied in a turn for buffers that are filled already.
 const PAGES_PER_TURN: usize = 2;
 
@@ -39,7 +44,9 @@ pub(crate) struct Memory<'n> {
     nodes_bytes: usize,
     /// What it was when the budget was last told.
     told_bytes: usize,
-    /// Memory is tight when the rest is at least this.
+    /// The most that it was since freed memory was last returned to the system.
+    peak_bytes: usize,
+    /// Memory is tight when the clients' part is at least this.
     tight_bytes: usize,
     charge: Charge,
     /// Room for buffers that are filled in this turn, and counted by its end.
@@ -68,6 +75,7 @@ impl<'n> Memory<'n> {
             connection_bytes: 0,
             nodes_bytes: 0,
             told_bytes: 0,
+            peak_bytes: 0,
             tight_bytes: TIGHT_BYTES,
             charge: Charge::new(Account::Connections, &process.budget),
             reserved: Charge::new(Account::Connections, &process.budget),
@@ -109,6 +117,12 @@ impl<'n> Memory<'n> {
         }
     }
 
+    /// Counts the messages that are still in mailboxes at the end of a turn.
+    #[inline]
+    pub(crate) fn count_mail(&mut self) {
+        self.is_short |= self.process.pushes.memory.settle();
+    }
+
     /// To be called once a tick.
     pub(crate) fn tick(&mut self) {
         // With clients in the fixed base, that has no room for a burst.
@@ -133,6 +147,11 @@ impl<'n> Memory<'n> {
     #[cold]
     fn tell_budget(&mut self) {
         self.told_bytes = self.connection_bytes;
+        self.peak_bytes = self.peak_bytes.max(self.told_bytes);
+        if self.peak_bytes - self.told_bytes >= FREED_BYTES_MAX {
+            self.peak_bytes = self.told_bytes;
+            self.process.host.return_freed_memory();
+        }
         self.must_limit_input |=
             self.is_tight() && !std::mem::replace(&mut self.has_limited_input, true);
         self.charge.set(self.bytes());
@@ -243,7 +262,22 @@ impl<'n> Memory<'n> {
         self.is_tight() && self.process.budget.excess_bytes(0) > 0
     }
 
-    /// How much has to be freed then, of the `held_bytes` of the clients that may be disconnected.
+    /// Whether a client's output may take so many bytes of messages. Shedding the largest client of each turn is too slow when
+    /// hundreds get them at once.
+    pub(crate) fn can_keep_messages(&self, bytes: usize) -> bool {
+        if bytes <= FEW_MESSAGES_BYTES || !self.is_tight() {
+            return true;
+        }
+        let (budget, is_backlog) = (&self.process.budget, bytes > OUTPUT_BYTES_MAX);
+        if is_backlog {
+            // The mailboxes may need the base.
+            let _ = budget.cover_buffers(usize::MAX);
+        }
+        self.limit_overdraft();
+        !self.is_crowded() && (!is_backlog || budget.fits_buffers(0))
+    }
+
+    /// How much has to be freed in a crowded base, of the `held_bytes` of the clients that may be disconnected.
     pub(crate) fn bytes_to_shed(&self, held_bytes: usize) -> usize {
         self.limit_overdraft();
         match self.process.budget.excess_bytes(0) {

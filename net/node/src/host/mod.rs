@@ -58,6 +58,9 @@ pub trait Host:
     /// The job can't be started.
     fn in_background(&self, name: &str, job: Box<dyn FnOnce() + Send>) -> io::Result<()>;
 
+    /// Many buffers were freed, and items are about to take their place in the budget.
+    fn return_freed_memory(&self) {}
+
     /// The node has been asked to stop or to leave its cluster.
     fn note_stopping(&self);
 }

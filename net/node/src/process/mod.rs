@@ -147,7 +147,7 @@ impl Process {
                 .iter_mut()
                 .for_each(|shard| shard.use_flash(&flash.tier));
         }
-        let pushes = Arc::new(Pushes::new(cores_count));
+        let pushes = Arc::new(Pushes::new(cores_count, &budget));
         let pubsub = Arc::new(PubSub::new(cores_count, parts.hasher, Arc::clone(&budget)));
         Self {
             homes: HomeTable::even(parts.config.shards),

@@ -11,12 +11,11 @@ use fulmar_commands::table::{CommandId, CommandSpec, Flags};
 use fulmar_engine::Database;
 use fulmar_protocol::command::Argv;
 
-use crate::client::pushes::{Push, Pushes};
+use crate::client::pushes::{Push, PushKind, Pushes, Rest};
 use crate::client::registry::Registration;
 use crate::host::Clocks;
 use crate::locks::lock;
 use crate::users::secrets::hide_secrets;
-use crate::wire::segment::Shared;
 
 /// The clients that use MONITOR.
 #[derive(Default)]
@@ -75,8 +74,8 @@ impl Monitors {
         }
         line.push_str("\r\n");
         let push = Push {
-            heads: [""; 2],
-            rest: Shared::short(line.into_bytes()),
+            kind: &const { PushKind::new([""; 2]) },
+            rest: Rest::Short(line.as_bytes().into()),
         };
         for client in lock(&self.clients).iter() {
             pushes.send(&client.mailbox, push.clone());

@@ -384,6 +384,18 @@ impl Client {
         }
     }
 
+    /// The same before its commands, unless there is no memory for them.
+    #[inline(always)]
+    pub(crate) fn admit_pushes(&self, context: &mut Context<'_, '_>) {
+        let (mailbox, dispatcher) = (&self.registration.mailbox, &*context.dispatcher);
+        if mailbox.has_some() {
+            match dispatcher.memory.can_keep_messages(mailbox.bytes().1) {
+                true => self.empty_mailbox(context.output),
+                false => dispatcher.process().pushes.drop_messages(mailbox),
+            }
+        }
+    }
+
     #[inline(never)]
     fn empty_mailbox(&self, output: &mut Output) {
         let mailbox = &self.registration.mailbox;

@@ -65,7 +65,7 @@ pub(super) fn begin_serving(client: &mut Client, context: &mut Context<'_, '_>) 
         context.output.is_held = false;
         return Some(Stop::Close);
     }
-    client.take_pushes(context.output);
+    client.admit_pushes(context);
     let resumed = client.resume(context);
     stop_after(resumed, client, context)
 }

@@ -46,13 +46,6 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// One that is copied for each receiver.
-    pub(crate) fn short(bytes: Vec<u8>) -> Arc<Self> {
-        Arc::new(Self {
-            bytes: Buffer::new(bytes, Account::Messages, None),
-        })
-    }
-
     pub(crate) fn new(bytes: Vec<u8>, budget: &Arc<Budget>) -> Arc<Self> {
         let budget = (bytes.len() >= LEASED_BYTES_MIN).then_some(budget);
         Arc::new(Self {

@@ -1,8 +1,14 @@
 //! Settings of the C library's allocator.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, thread};
+
+/// A closed connection's buffers are freed within this time. It also limits how often the heap is trimmed.
+const TRIM_DELAY: Duration = Duration::from_millis(30);
+
+static TRIMMER: OnceLock<thread::Thread> = OnceLock::new();
 
 /// Gives each large buffer a mapping of its own, which grows without a copy. By itself glibc stops doing that
 /// up to 32 MiB once such a buffer was freed. Copying the output of one slow client then stops its core for 10
@@ -32,15 +38,20 @@ pub(crate) fn trim_every(period: Duration) -> io::Result<()> {
         return Ok(());
     }
     let trim = move || loop {
-        thread::sleep(period);
+        thread::park_timeout(period);
+        thread::sleep(TRIM_DELAY);
         #[cfg(target_env = "gnu")]
         // SAFETY: it takes no pointers, and touches only free memory.
         unsafe {
             libc::malloc_trim(0);
         }
     };
-    thread::Builder::new()
-        .name("trim".into())
-        .spawn(trim)
-        .map(drop)
+    let started = thread::Builder::new().name("trim".into()).spawn(trim)?;
+    TRIMMER.get_or_init(|| started.thread().clone());
+    Ok(())
+}
+
+/// Wakes that thread, if there is one.
+pub(crate) fn trim_soon() {
+    TRIMMER.get().inspect(|thread| thread.unpark());
 }

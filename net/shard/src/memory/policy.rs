@@ -190,12 +190,15 @@ impl Charge {
 impl Budget {
     // --- buffers ---
 
+    /// Whether the buffers may grow by so much, even if items must be evicted for that.
+    pub fn fits_buffers(&self, bytes: usize) -> bool {
+        self.buffers_bytes().saturating_add(bytes)
+            <= (self.limit() / 4 * 3).max(OVERDRAFT_BYTES_MAX)
+    }
+
     fn allows(&self, bytes: usize, purpose: Purpose, held: &mut dyn Held) -> bool {
         match purpose {
-            Purpose::Work => {
-                self.buffers_bytes().saturating_add(bytes)
-                    <= (self.limit() / 4 * 3).max(OVERDRAFT_BYTES_MAX)
-            }
+            Purpose::Work => self.fits_buffers(bytes),
             Purpose::Reply | Purpose::ReplyInSteps => {
                 self.allows_reply(bytes, purpose == Purpose::Reply, held)
             }

@@ -33,21 +33,22 @@ pub(crate) use self::key_events::{KeyEvents, names_key_events};
 use self::patterns::Patterns;
 pub(crate) use self::subscribers::shrink;
 use self::subscribers::{ByName, Subscribers};
-use crate::client::pushes::{Push, Pushes};
+use crate::client::pushes::{Push, PushKind, Pushes, Rest};
 use crate::client::registry::Registration;
 use crate::client::subscriptions::KINDS;
 use crate::cluster::map::endpoint::Endpoint;
 use crate::link::links::PUBLISHED_BYTES_MAX;
 use crate::locks::lock;
-use crate::wire::segment::Shared;
 
 /// There are many parts, so publishers for different channels hardly ever wait for each other.
 const PARTS_COUNT: usize = 64;
 
 /// The beginning of a message in RESP2 and in RESP3.
-const MESSAGE: [&str; 2] = ["*3\r\n$7\r\nmessage\r\n", ">3\r\n$7\r\nmessage\r\n"];
-const SHARD_MESSAGE: [&str; 2] = ["*3\r\n$8\r\nsmessage\r\n", ">3\r\n$8\r\nsmessage\r\n"];
-const PATTERN_MESSAGE: [&str; 2] = ["*4\r\n$8\r\npmessage\r\n", ">4\r\n$8\r\npmessage\r\n"];
+const MESSAGE: &PushKind = &PushKind::new(["*3\r\n$7\r\nmessage\r\n", ">3\r\n$7\r\nmessage\r\n"]);
+const SHARD_MESSAGE: &PushKind =
+    &PushKind::new(["*3\r\n$8\r\nsmessage\r\n", ">3\r\n$8\r\nsmessage\r\n"]);
+const PATTERN_MESSAGE: &PushKind =
+    &PushKind::new(["*4\r\n$8\r\npmessage\r\n", ">4\r\n$8\r\npmessage\r\n"]);
 
 /// The register of subscriptions.
 pub(crate) struct PubSub {
@@ -174,7 +175,7 @@ impl PubSub {
         is_meant: impl Fn(&Registration) -> bool,
     ) -> usize {
         let has_some = |kind| self.count(kind).load(Ordering::Relaxed) > 0;
-        let (kind, heads) = match message.is_sharded {
+        let (kind, push_kind) = match message.is_sharded {
             true => (ChannelKind::Shard, SHARD_MESSAGE),
             false => (ChannelKind::Channel, MESSAGE),
         };
@@ -184,12 +185,12 @@ impl PubSub {
         }
         let mut part = self.part(message.channel);
         let mut count = 0;
-        let mut send = |heads, words: &[&[u8]], subscribers: &Subscribers| {
-            let rest = Shared::new(encode(words), &self.budget);
+        let mut send = |kind, words: &[&[u8]], subscribers: &Subscribers| {
+            let rest = Rest::new(encode(words), &self.budget);
             for client in subscribers.iter().filter(|client| is_meant(client)) {
                 let push = Push {
-                    heads,
-                    rest: Arc::clone(&rest),
+                    kind,
+                    rest: rest.clone(),
                 };
                 pushes.send(&client.mailbox, push);
                 count += 1;
@@ -197,7 +198,7 @@ impl PubSub {
         };
         let words = [message.channel, message.message];
         if let Some(subscribers) = part.of(message.is_sharded).get(message.channel) {
-            send(heads, &words, subscribers);
+            send(push_kind, &words, subscribers);
         }
         if has_patterns {
             lock(&self.patterns).visit(message.channel, |pattern, subscribers| {

@@ -29,14 +29,13 @@ use fulmar_shard::{Cause, Change, Listener, RangeOf, Shard, ShardMask};
 use self::executing::Executors;
 pub(crate) use self::executing::{Executing, TrackingClient};
 use self::table::Table;
-use crate::client::pushes::{Push, Pushes};
+use crate::client::pushes::{Push, PushKind, Pushes, Rest, text_in};
 use crate::client::registry::Registration;
 use crate::client::state::ClientState;
 use crate::client::tracking::Tracking as TrackingMode;
 use crate::config::Config;
 use crate::host::Host;
 use crate::shards::token::Tokens;
-use crate::wire::segment::Shared;
 
 /// The default of `tracking-table-max-keys`.
 const KEYS_MAX: u64 = 1_000_000;
@@ -45,14 +44,17 @@ const MEMORY_SHARE: u64 = 8;
 /// The most keys that are dropped at a tick if there are too many.
 const DROPPED_PER_TICK: usize = 10_000;
 
-const INVALIDATE: [&str; 2] = [
+/// What follows the head of an invalidation of all keys.
+const ALL_KEYS: [&str; 2] = ["$-1\r\n", "_\r\n"];
+const INVALIDATE: &PushKind = &PushKind::new([
     "*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n",
     ">2\r\n$10\r\ninvalidate\r\n",
-];
-const REDIRECT_BROKEN: [&str; 2] = [
+])
+.with_summary(ALL_KEYS);
+const REDIRECT_BROKEN: &PushKind = &PushKind::new([
     "*2\r\n$21\r\ntracking-redir-broken\r\n",
     ">2\r\n$21\r\ntracking-redir-broken\r\n",
-];
+]);
 
 /// The state of client-side caching.
 pub(crate) struct Tracking {
@@ -91,9 +93,9 @@ impl Tracker {
     }
 
     /// Sends the message that some keys, or all, are outdated.
-    fn notify(&self, pushes: &Pushes, rest: Arc<Shared>) {
+    fn notify(&self, pushes: &Pushes, rest: Rest) {
         let push = Push {
-            heads: INVALIDATE,
+            kind: INVALIDATE,
             rest,
         };
         let Some((id, target)) = &self.redirect else {
@@ -104,8 +106,8 @@ impl Tracker {
             None => {
                 self.client.set_redirect_broken(true);
                 let push = Push {
-                    heads: REDIRECT_BROKEN,
-                    rest: Shared::short(format!(":{id}\r\n").into_bytes()),
+                    kind: REDIRECT_BROKEN,
+                    rest: Rest::Short(format!(":{id}\r\n").as_bytes().into()),
                 };
                 self.client.push(pushes, push, false);
             }
@@ -113,11 +115,8 @@ impl Tracker {
     }
 
     fn notify_all(&self, pushes: &Pushes) {
-        let null = match self.client.version() {
-            RespVersion::Resp2 => &b"$-1\r\n"[..],
-            RespVersion::Resp3 => b"_\r\n",
-        };
-        self.notify(pushes, Shared::short(null.to_vec()));
+        let null = text_in(ALL_KEYS, self.client.version());
+        self.notify(pushes, Rest::Short(null.into()));
     }
 }
 
@@ -321,7 +320,7 @@ impl Tracking {
         let clients = read(&self.clients);
         let trackers = readers.iter().filter_map(|id| clients.get(id));
         for tracker in trackers.filter(|tracker| tracker.cares(by)) {
-            tracker.notify(&self.pushes, Arc::clone(&rest));
+            tracker.notify(&self.pushes, rest.clone());
         }
     }
 
@@ -334,7 +333,7 @@ impl Tracking {
         let trackers = fitting.flat_map(|(_, trackers)| trackers);
         for tracker in trackers.filter(|tracker| tracker.cares(by)) {
             let rest = rest.get_or_insert_with(|| encode(std::iter::once(key)));
-            tracker.notify(&self.pushes, Arc::clone(rest));
+            tracker.notify(&self.pushes, rest.clone());
         }
     }
 
@@ -434,12 +433,12 @@ impl Tracking {
 }
 
 /// The keys as an array, which is the same in both versions of RESP.
-fn encode<'k>(keys: impl ExactSizeIterator<Item = &'k [u8]>) -> Arc<Shared> {
+fn encode<'k>(keys: impl ExactSizeIterator<Item = &'k [u8]>) -> Rest {
     let mut out = Vec::new();
     let mut encoder = Encoder::new(&mut out, RespVersion::Resp2);
     encoder.array(keys.len());
     keys.for_each(|key| encoder.bulk(key));
-    Shared::short(out)
+    Rest::Short(out.into())
 }
 
 fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
