@@ -90,6 +90,12 @@ impl Snapshot {
                 loader.load_scratch(&keys)?;
             }
         }
+        if (summary.delayed_flush_unix_ms()).is_some_and(|due| due.cast_signed() <= unix_ms()) {
+            progress.leave_out_unnamed(format!(
+                "database 0 of {}: a flush_all was pending when it was saved, and its time has passed",
+                self.path.display()
+            ));
+        }
         if lost_count > 0 {
             let why = if flash.is_some() {
                 "their records are overwritten or damaged"

@@ -3,6 +3,7 @@
 import os
 import re
 import socket
+import subprocess
 import tempfile
 import time
 
@@ -109,6 +110,10 @@ def a_delayed_flush_is_not_forgotten(context):
     with serve(context, snapshot_dir=folder) as server:
         fill_and_flush(server, 1)
     time.sleep(1)
+    with serve(context) as server:
+        tool = subprocess.run([context.server, "import", f"{folder}/cache.snapshot", "--node", f"127.0.0.1:{server.port}"],
+                              capture_output=True, text=True, timeout=30, check=False)
+        require(tool.returncode == 1 and "a flush_all was pending" in tool.stdout + tool.stderr, f"{tool}")
     with serve(context, snapshot_dir=folder) as server:
         equal(count(server), 0, "keys after the time")
         fill_and_flush(server, 4)

@@ -141,7 +141,7 @@ fn reason_to_wait(
     config: &Config,
 ) -> Option<&'static str> {
     let protects = |policy: &Eviction| !policy.may_lose(!summary.has_lasting_items());
-    if summary.has_delayed_flush() {
+    if summary.delayed_flush_unix_ms().is_some() {
         Some("a flush_all is pending")
     } else if policies.iter().all(protects) {
         Some("any key may be protected from eviction")

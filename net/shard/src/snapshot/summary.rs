@@ -101,9 +101,9 @@ impl Summary {
         })
     }
 
-    /// Whether a `flush_all` was yet to take effect.
-    pub fn has_delayed_flush(&self) -> bool {
-        self.flush_unix_ms()[1].is_some()
+    /// When a `flush_all` was yet to take effect.
+    pub fn delayed_flush_unix_ms(&self) -> Option<u64> {
+        self.flush_unix_ms()[1]
     }
 
     /// How long it took to write; 0 if an earlier release wrote it.
