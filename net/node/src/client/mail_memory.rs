@@ -17,7 +17,7 @@ const UNCOUNTED_BYTES: usize = 512;
 /// With this much beyond the limit, summaries replace further messages.
 const SUMMARY_BYTES: usize = 2 << 20;
 /// With this much, and more for each shard, clients are disconnected.
-const BASE_BYTES: usize = 8 << 20;
+const BASE_BYTES: usize = 6 << 20;
 const BASE_BYTES_PER_SHARD: usize = 3 << 20;
 
 /// How much room there is for more messages.
@@ -46,6 +46,10 @@ impl MailMemory {
         })
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.load(Relaxed)
+    }
+
     /// To be called at the end of a turn; true if the items may have to make room.
     #[inline]
     pub(crate) fn settle(&self) -> bool {
@@ -59,15 +63,23 @@ impl MailMemory {
         bytes > charged
     }
 
+    /// What the mailboxes leave of their part of the fixed base.
+    pub(crate) fn unused_base_bytes(&self) -> usize {
+        self.base_bytes().saturating_sub(self.bytes())
+    }
+
+    fn base_bytes(&self) -> usize {
+        BASE_BYTES + BASE_BYTES_PER_SHARD * self.budget.shards_count()
+    }
+
     fn room(&self) -> Room {
         let bytes = self.bytes.load(Relaxed);
         let covered = (self.charged_bytes.load(Relaxed))
             .saturating_add_signed(self.budget.available())
             .min(self.budget.limit() / 2);
-        let base_bytes = BASE_BYTES + BASE_BYTES_PER_SHARD * self.budget.shards_count();
         match bytes.saturating_sub(covered) {
             ..SUMMARY_BYTES => Room::Ample,
-            excess if excess < base_bytes => Room::Short,
+            excess if excess < self.base_bytes() => Room::Short,
             _ => Room::None,
         }
     }

@@ -30,9 +30,10 @@ use crate::locks::lock;
 use crate::wire::replies::Replies;
 use crate::wire::segment::Shared;
 
-/// What the allocation of a short message takes beside its text, and its place in a growing list.
+/// What the allocation of a short message takes beside its text.
 const MESSAGE_OVERHEAD_BYTES: usize = 32;
-const PLACE_BYTES: usize = size_of::<Push>() * 4 / 3;
+/// A mailbox grows in blocks of so many messages. Lists that double would leave as much again in holes of the heap.
+const BLOCK_PUSHES: usize = 64;
 
 /// A text in RESP2 and in RESP3.
 type Versions = [&'static str; 2];
@@ -105,11 +106,11 @@ impl Push {
     /// About what it takes in a mailbox. A later receiver counts a part of the text too, since the first may read it sooner.
     fn heap_bytes(&self) -> usize {
         let Rest::Short(bytes) = &self.rest else {
-            return PLACE_BYTES;
+            return size_of::<Self>();
         };
         // One of the owners may be the sender.
         let receivers_count = (Arc::strong_count(bytes) - 1).max(1);
-        PLACE_BYTES + (bytes.len() + MESSAGE_OVERHEAD_BYTES) / receivers_count
+        size_of::<Self>() + (bytes.len() + MESSAGE_OVERHEAD_BYTES) / receivers_count
     }
 }
 
@@ -141,12 +142,23 @@ struct Contents {
 
 #[derive(Debug, Default)]
 struct Mail {
-    pushes: Vec<Push>,
+    full_blocks: Vec<Vec<Push>>,
+    block: Vec<Push>,
     /// Further messages of this kind were dropped, so its summary comes last.
     summarized: Option<&'static PushKind>,
     bytes: usize,
     copied_bytes: usize,
     charge: MailCharge,
+}
+
+impl Mail {
+    fn add(&mut self, push: Push) {
+        if self.block.len() == BLOCK_PUSHES {
+            let full = std::mem::replace(&mut self.block, Vec::with_capacity(BLOCK_PUSHES));
+            self.full_blocks.push(full);
+        }
+        self.block.push(push);
+    }
 }
 
 impl Mailbox {
@@ -178,7 +190,7 @@ impl Mailbox {
         let mail = std::mem::take(&mut contents.mail);
         // Other senders need not wait for the copying.
         drop(contents);
-        for push in mail.pushes {
+        for push in mail.full_blocks.into_iter().flatten().chain(mail.block) {
             push.write_to(out, version);
         }
         if let Some(PushKind {
@@ -263,7 +275,7 @@ impl Pushes {
         mail.copied_bytes += copied_bytes;
         match mail.charge.add(push.heap_bytes(), &self.memory) {
             Room::Short | Room::None if has_summary => mail.summarized = Some(push.kind),
-            Room::Ample | Room::Short if mail.bytes <= self.bytes_max().0 => mail.pushes.push(push),
+            Room::Ample | Room::Short if mail.bytes <= self.bytes_max().0 => mail.add(push),
             _ => return self.overflow(mailbox, &mut contents),
         }
         if !mailbox.has_some.swap(true, Ordering::Relaxed) {

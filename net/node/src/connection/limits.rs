@@ -87,14 +87,15 @@ impl Connection {
 
     /// Disconnects a client that has too many unread messages.
     pub(crate) fn limit_pushes(&mut self, dispatcher: &mut Dispatcher<'_>) {
-        let Some(mailbox) = self.session.mailbox() else {
+        let Some(mailbox) = (self.session.mailbox()).filter(|_| self.phase != Phase::Aborted)
+        else {
             return;
         };
         let pushes = &dispatcher.process().pushes;
         // Long replies have other limits.
         let unsent = self.unsent_bytes().min(self.output.pushed_bytes());
         let (queued, to_copy) = mailbox.bytes();
-        let (unread, copies) = (unsent + queued, unsent.min(self.accounted_bytes) + to_copy);
+        let (unread, copied) = (unsent + queued, unsent.min(self.accounted_bytes));
         let (hard, soft) = pushes.bytes_max();
         let now = dispatcher.now().time;
         self.reader.too_much_since =
@@ -105,7 +106,7 @@ impl Connection {
         } else if self.reader.too_much_since.is_some_and(is_late) {
             format!("more than {soft} for too long (client-output-buffer-limit pubsub)")
         } else if mailbox.is_overfull()
-            || to_copy > 0 && !dispatcher.memory.can_keep_messages(copies)
+            || to_copy > 0 && !dispatcher.memory.admit_messages(copied, to_copy)
         {
             "and memory is short".to_owned()
         } else {
@@ -117,6 +118,8 @@ impl Connection {
             client = %self.socket.address(),
             "disconnected: the client has not read {unread} bytes of messages, {reason}"
         );
+        // It is closed only when its last send has ended.
+        pushes.drop_messages(mailbox);
         self.abort();
     }
 

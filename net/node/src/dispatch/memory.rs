@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_cluster::ShardIndex;
 use fulmar_engine::Time;
+use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_shard::{Account, Charge, ClientCharge, OVERDRAFT_BYTES_MAX, Shortage};
 
 use crate::process::Process;
@@ -262,19 +263,30 @@ impl<'n> Memory<'n> {
         self.is_tight() && self.process.budget.excess_bytes(0) > 0
     }
 
-    /// Whether a client's output may take so many bytes of messages. Shedding the largest client of each turn is too slow when
-    /// hundreds get them at once.
-    pub(crate) fn can_keep_messages(&self, bytes: usize) -> bool {
-        if bytes <= FEW_MESSAGES_BYTES || !self.is_tight() {
+    /// Makes room for the messages that are about to be copied behind a client's `unsent` ones; false if it must be disconnected.
+    /// Shedding the largest client of each turn is too slow when hundreds get messages at once.
+    pub(crate) fn admit_messages(&self, unsent: usize, bytes: usize) -> bool {
+        if unsent + bytes <= FEW_MESSAGES_BYTES || bytes <= OUTPUT_BYTES_MAX && !self.is_tight() {
             return true;
         }
-        let (budget, is_backlog) = (&self.process.budget, bytes > OUTPUT_BYTES_MAX);
-        if is_backlog {
-            // The mailboxes may need the base.
-            let _ = budget.cover_buffers(usize::MAX);
+        let (budget, mail) = (&self.process.budget, &self.process.pushes.memory);
+        while budget.fits_buffers(bytes) {
+            let before = mail.bytes();
+            let Err(shortage) = budget.make_room_for_messages(bytes, PAGES_PER_TURN) else {
+                return true;
+            };
+            // The messages about these evictions take more than was freed.
+            let is_futile = mail.bytes() > before + PAGES_PER_TURN * PAGE_BYTES;
+            if is_futile || shortage != Shortage::Shrinking {
+                let excess = budget.excess_bytes(bytes);
+                // A client that has kept up so far will free its memory soon.
+                return match unsent <= FEW_MESSAGES_BYTES {
+                    true => excess <= mail.unused_base_bytes(),
+                    false => excess == 0 && !is_futile,
+                };
+            }
         }
-        self.limit_overdraft();
-        !self.is_crowded() && (!is_backlog || budget.fits_buffers(0))
+        false
     }
 
     /// How much has to be freed in a crowded base, of the `held_bytes` of the clients that may be disconnected.

@@ -389,7 +389,7 @@ impl Client {
     pub(crate) fn admit_pushes(&self, context: &mut Context<'_, '_>) {
         let (mailbox, dispatcher) = (&self.registration.mailbox, &*context.dispatcher);
         if mailbox.has_some() {
-            match dispatcher.memory.can_keep_messages(mailbox.bytes().1) {
+            match dispatcher.memory.admit_messages(0, mailbox.bytes().1) {
                 true => self.empty_mailbox(context.output),
                 false => dispatcher.process().pushes.drop_messages(mailbox),
             }

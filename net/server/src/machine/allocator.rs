@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, thread};
 
-/// A closed connection's buffers are freed within this time. It also limits how often the heap is trimmed.
-const TRIM_DELAY: Duration = Duration::from_millis(30);
+/// A second trim follows after this time, since a closed connection's buffers are freed one by one.
+const TRIM_GAP: Duration = Duration::from_millis(20);
 
 static TRIMMER: OnceLock<thread::Thread> = OnceLock::new();
 
@@ -37,16 +37,13 @@ pub(crate) fn trim_every(period: Duration) -> io::Result<()> {
     if cfg!(not(target_env = "gnu")) || IS_STARTED.swap(true, Ordering::Relaxed) {
         return Ok(());
     }
-    let trim = move || loop {
+    let run = move || loop {
         thread::park_timeout(period);
-        thread::sleep(TRIM_DELAY);
-        #[cfg(target_env = "gnu")]
-        // SAFETY: it takes no pointers, and touches only free memory.
-        unsafe {
-            libc::malloc_trim(0);
-        }
+        trim();
+        thread::sleep(TRIM_GAP);
+        trim();
     };
-    let started = thread::Builder::new().name("trim".into()).spawn(trim)?;
+    let started = thread::Builder::new().name("trim".into()).spawn(run)?;
     TRIMMER.get_or_init(|| started.thread().clone());
     Ok(())
 }
@@ -54,4 +51,12 @@ pub(crate) fn trim_every(period: Duration) -> io::Result<()> {
 /// Wakes that thread, if there is one.
 pub(crate) fn trim_soon() {
     TRIMMER.get().inspect(|thread| thread.unpark());
+}
+
+fn trim() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: it takes no pointers, and touches only free memory.
+    unsafe {
+        libc::malloc_trim(0);
+    }
 }

@@ -370,6 +370,18 @@ impl Budget {
         }
     }
 
+    /// Takes a step towards room for so many more bytes of messages, which may use the overdraft.
+    ///
+    /// # Errors
+    /// There is none yet.
+    pub fn make_room_for_messages(&self, bytes: usize, pages_max: usize) -> Result<(), Shortage> {
+        let allowed = self.overdraft_bytes_max() + self.loan_bytes();
+        // After the limit was lowered, the items owe more than the buffers.
+        let owed = self.available().min(0) + self.uncovered_bytes().cast_signed();
+        let wanted = owed + bytes.cast_signed() - allowed.cast_signed();
+        self.make_room(wanted, pages_max, &mut ())
+    }
+
     // --- connections ---
 
     /// Whether the limit has room for another client of `bytes`, beside those that take `taken`.
