@@ -181,7 +181,7 @@ def evicted_count(link):
 TRACK, SUBSCRIBE = ("CLIENT", "TRACKING", "ON", "BCAST"), ("SUBSCRIBE", "__keyevent@0__:evicted")
 
 
-@check(timeout=180, shards=(2,), dispatch=("borrow",), only="fulmar", alone=True)
+@check(timeout=180, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)
 def unread_messages_about_evictions_do_not_empty_the_cache(context):
     for how, count in (TRACK, 10), (TRACK, 100), (SUBSCRIBE, 10), (SUBSCRIBE, 100):
         with crowd(context, "allkeys-lru", count) as (first, links):

@@ -2,12 +2,13 @@
 //!
 //! One command can send any number of messages, as when it evicts thousands of keys that hundreds of clients track. Nothing may
 //! be evicted for these meanwhile, since that would send more. So they get the free memory and a part of the fixed base.
-//! Only those that outlast a turn are charged to the budget.
+//! Only those that their core does not deliver soon are charged to the budget.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
+use fulmar_engine::Time;
 use fulmar_shard::{Account, Budget, Charge};
 
 use crate::locks::lock;
@@ -16,9 +17,11 @@ use crate::locks::lock;
 const UNCOUNTED_BYTES: usize = 512;
 /// With this much beyond the limit, summaries replace further messages.
 const SUMMARY_BYTES: usize = 2 << 20;
-/// With this much, and more for each shard, clients are disconnected.
-const BASE_BYTES: usize = 6 << 20;
-const BASE_BYTES_PER_SHARD: usize = 3 << 20;
+/// With this much for each shard, clients are disconnected.
+const BASE_BYTES_PER_SHARD: usize = 6 << 20;
+const BASE_BYTES_MAX: usize = 24 << 20;
+/// Messages that stay for so long are charged.
+const LASTING_MS: u64 = 50;
 
 /// How much room there is for more messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +36,14 @@ pub(crate) struct MailMemory {
     budget: Arc<Budget>,
     bytes: AtomicUsize,
     charged_bytes: AtomicUsize,
-    charge: Mutex<Charge>,
+    lasting: Mutex<Lasting>,
+}
+
+#[derive(Debug)]
+struct Lasting {
+    charge: Charge,
+    seen_at: Time,
+    seen_bytes: usize,
 }
 
 impl MailMemory {
@@ -42,7 +52,11 @@ impl MailMemory {
             budget: Arc::clone(budget),
             bytes: AtomicUsize::new(0),
             charged_bytes: AtomicUsize::new(0),
-            charge: Mutex::new(Charge::new(Account::Connections, budget)),
+            lasting: Mutex::new(Lasting {
+                charge: Charge::new(Account::Connections, budget),
+                seen_at: Time(0),
+                seen_bytes: 0,
+            }),
         })
     }
 
@@ -50,26 +64,16 @@ impl MailMemory {
         self.bytes.load(Relaxed)
     }
 
-    /// To be called at the end of a turn; true if the items may have to make room.
-    #[inline]
-    pub(crate) fn settle(&self) -> bool {
-        let bytes = self.bytes.load(Relaxed).saturating_sub(SUMMARY_BYTES);
-        let charged = self.charged_bytes.load(Relaxed);
-        if bytes != charged {
-            let mut charge = lock(&self.charge);
-            charge.set(bytes);
-            self.charged_bytes.store(bytes, Relaxed);
+    /// Charges what was there a while ago too. Any core may call it, since the one that owes the delivery may be stalled.
+    pub(crate) fn tick(&self, now: Time) {
+        let mut lasting = lock(&self.lasting);
+        if now.0 >= lasting.seen_at.0 + LASTING_MS {
+            let bytes = self.bytes().saturating_sub(SUMMARY_BYTES);
+            let charged = bytes.min(lasting.seen_bytes);
+            lasting.charge.set(charged);
+            self.charged_bytes.store(charged, Relaxed);
+            (lasting.seen_at, lasting.seen_bytes) = (now, bytes);
         }
-        bytes > charged
-    }
-
-    /// What the mailboxes leave of their part of the fixed base.
-    pub(crate) fn unused_base_bytes(&self) -> usize {
-        self.base_bytes().saturating_sub(self.bytes())
-    }
-
-    fn base_bytes(&self) -> usize {
-        BASE_BYTES + BASE_BYTES_PER_SHARD * self.budget.shards_count()
     }
 
     fn room(&self) -> Room {
@@ -77,9 +81,10 @@ impl MailMemory {
         let covered = (self.charged_bytes.load(Relaxed))
             .saturating_add_signed(self.budget.available())
             .min(self.budget.limit() / 2);
+        let base_bytes = (BASE_BYTES_PER_SHARD * self.budget.shards_count()).min(BASE_BYTES_MAX);
         match bytes.saturating_sub(covered) {
             ..SUMMARY_BYTES => Room::Ample,
-            excess if excess < self.base_bytes() => Room::Short,
+            excess if excess < base_bytes => Room::Short,
             _ => Room::None,
         }
     }

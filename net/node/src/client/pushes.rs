@@ -432,7 +432,7 @@ mod tests {
                 assert_eq!(text.ends_with(":1\r\n>1\r\n_\r\n"), has_summary);
                 assert_eq!(text.matches(":1").count() < 10_000, has_summary);
             }
-            assert!(!pushes.memory.settle(), "nothing is left");
+            assert_eq!(pushes.memory.bytes(), 0);
         }
     }
 }

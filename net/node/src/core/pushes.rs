@@ -19,7 +19,6 @@ impl<B: Backend> Core<'_, B> {
         if lists.has_some(self.index) {
             self.handle_notices(Self::wake_later);
         }
-        self.dispatcher.memory.count_mail();
     }
 
     /// Lets a waiter have its element in the turn in which that was pushed.

@@ -118,12 +118,6 @@ impl<'n> Memory<'n> {
         }
     }
 
-    /// Counts the messages that are still in mailboxes at the end of a turn.
-    #[inline]
-    pub(crate) fn count_mail(&mut self) {
-        self.is_short |= self.process.pushes.memory.settle();
-    }
-
     /// To be called once a tick.
     pub(crate) fn tick(&mut self) {
         // With clients in the fixed base, that has no room for a burst.
@@ -278,12 +272,9 @@ impl<'n> Memory<'n> {
             // The messages about these evictions take more than was freed.
             let is_futile = mail.bytes() > before + PAGES_PER_TURN * PAGE_BYTES;
             if is_futile || shortage != Shortage::Shrinking {
-                let excess = budget.excess_bytes(bytes);
                 // A client that has kept up so far will free its memory soon.
-                return match unsent <= FEW_MESSAGES_BYTES {
-                    true => excess <= mail.unused_base_bytes(),
-                    false => excess == 0 && !is_futile,
-                };
+                let is_hopeless = is_futile && unsent > FEW_MESSAGES_BYTES;
+                return !is_hopeless && budget.excess_bytes(bytes) == 0;
             }
         }
         false
