@@ -44,6 +44,25 @@ def forwarded_writes_wait_for_the_end(context):
 
 
 @check(timeout=60, **ONCE)
+def a_worker_that_has_gone_takes_no_job(context):
+    with Cluster(context, 2, layout="whole") as cluster:
+        primary, other = primary_and_other(cluster)
+        with primary.connect() as operator, other.connect() as patient:
+            operator.ok("RPUSH", "jobs", "first", "second")
+            operator.ok("CLIENT", "PAUSE", 60_000, "WRITE")
+            for node, pop in (primary, ("BLPOP", "jobs", 0)), (primary, ("LPOP", "jobs")), (other, ("BLPOP", "jobs", 0)):
+                with node.connect() as worker:
+                    worker.send(encode(*pop))
+                    require(is_silent(worker), "a pop has a reply")
+            patient.send(encode("BLPOP", "jobs", 0))
+            time.sleep(0.5)
+            operator.ok("CLIENT", "UNPAUSE")
+            equal(patient.reply(), [b"jobs", b"first"], "the job of the worker that has stayed")
+            time.sleep(0.2)
+            equal(operator.ok("LRANGE", "jobs", 0, -1), [b"second"], "the other jobs")
+
+
+@check(timeout=60, **ONCE)
 def a_write_that_cannot_wait_is_refused(context):
     with Cluster(context, 2, layout="whole") as cluster:
         primary, other = primary_and_other(cluster)

@@ -894,6 +894,16 @@ impl Forwards {
         self.waiting.push_back(forward);
     }
 
+    /// Lets a client's commands that wait to be sent again fail instead.
+    pub(crate) fn withdraw(&mut self, client: ConnectionId) {
+        for forward in std::mem::take(&mut self.waiting) {
+            match forward.destination.connection == client {
+                true => self.fail(&forward, Failure::NotExecuted),
+                false => self.waiting.push_back(forward),
+            }
+        }
+    }
+
     /// When the first waiting command is due if nothing changes. `epoch` is that of the current topology.
     pub(crate) fn next_retry(&self, epoch: Epoch) -> Option<Time> {
         let able = self.waiting.iter().filter(|one| one.epoch_wanted <= epoch);

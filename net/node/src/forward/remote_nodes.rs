@@ -225,6 +225,11 @@ impl<'n> RemoteNodes<'n> {
         std::mem::take(&mut self.has_changed)
     }
 
+    /// See [`Forwards::withdraw`].
+    pub(crate) fn withdraw(&mut self, client: ConnectionId) {
+        self.forwards.withdraw(client);
+    }
+
     /// Has all waiting commands tried at the next turn, without their pauses.
     pub(crate) fn retry_now(&mut self) {
         self.has_changed = true;

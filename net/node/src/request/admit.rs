@@ -49,10 +49,19 @@ impl Client {
         if self.checks.has_lost_database && (spec.is_on_data() || spec.id == CommandId::EXEC) {
             return Err(CommandError::DatabaseClosed.into());
         }
-        match self.checks.is_paused && self.is_held_up(spec, args, context.dispatcher) {
-            true => Err(Event::Tick.into()),
-            false => Ok(()),
+        if !self.checks.is_paused || !self.is_held_up(spec, args, context.dispatcher) {
+            return Ok(());
         }
+        // A worker that has given up waiting must not get a job later.
+        if self.is_input_over
+            && (spec.may_take_data(args) || self.transaction.any_queued(CommandSpec::may_take_data))
+        {
+            self.state.is_closing = true;
+            return Err(
+                CommandError::script("ERR the connection was closed during CLIENT PAUSE").into(),
+            );
+        }
+        Err(Event::Tick.into())
     }
 
     fn permit(

@@ -288,12 +288,22 @@ impl Blocked {
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         if (self.runs.iter()).any(|run| matches!(run.state, State::Sent(_))) {
+            let nodes = context.dispatcher.nodes_mut();
+            let Some(nodes) = nodes.filter(|_| client.is_input_over) else {
+                return Err(Event::Reply.into());
+            };
+            // If its node refuses it, as during CLIENT PAUSE, it must not be sent again for a client that has gone.
+            nodes.withdraw(context.id);
+            context.dispatcher.park(context.id);
             return Err(Event::Reply.into());
         }
         match (self.result.take(), client.registration.unblocking()) {
             (Some(Ok(reply)), _) => {
                 pass_on(self.spec.id, &reply, form, context);
                 return Ok(());
+            }
+            (Some(Err(Failure::NotExecuted)), _) if client.is_input_over => {
+                return self.time_out(client, form, context);
             }
             (Some(Err(Failure::NotExecuted)), _) => return Err(Event::Cluster.into()),
             (Some(Err(failure)), _) => return Err(CommandError::from(failure).into()),

@@ -609,7 +609,11 @@ impl InboundNodeSession {
             _ => (None, args),
         };
         if is_pause_on(context.dispatcher) && is_held_by_pause(args, context.dispatcher) {
-            return Err(Event::Cluster.into());
+            // A blocking pop waits at its own node, which sees whether its client is still there.
+            return Err(match self.client.waiter {
+                Some(_) => Halt::Return(ForwardStatus::TryAgain),
+                None => Event::Cluster.into(),
+            });
         }
         debug_assert!(self.is_authenticated());
         debug_assert!(
