@@ -16,7 +16,9 @@ ANY_ORDER = {"HKEYS", "HVALS", "HGETALL", "SMEMBERS", "SUNION", "SINTER", "SDIFF
 AT_RANDOM = {"HRANDFIELD", "SRANDMEMBER", "ZRANDMEMBER", "SPOP"}
 READS = {b"hash": ("HGETALL",), b"set": ("SMEMBERS",), b"zset": ("ZRANGE", 0, -1, "WITHSCORES"), b"list": ("LRANGE", 0, -1),
          b"stream": ("XRANGE", "-", "+"), b"string": ("GET",), b"none": ("GET",)}
-NOT_IN_SCRIPTS = {*AT_RANDOM, "HGETALL", "XINFO", "BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX", "BLMOVE", "BRPOPLPUSH"}
+NOT_IN_SCRIPTS = {*AT_RANDOM, "HGETALL", "XINFO", "BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX", "BLMOVE", "BRPOPLPUSH", "XSETID"}
+# The referee gets these only after the subject has replied.
+DEPENDENT = ("SPOP", "XSETID")
 PIPELINE_COMMANDS = 40
 IN_SCRIPT = "redis.setresp(ARGV[1] + 0) return redis.pcall(unpack(ARGV, 2))"
 
@@ -101,14 +103,21 @@ def difference(want, got):
 
 
 def run_batch(batch, referee, subject):
-    """Sends commands to both as a pipeline. Only the last may be an SPOP, which the referee then repeats as SREM."""
+    """Sends commands to both as a pipeline. Only the last may be DEPENDENT. The referee repeats an SPOP as SREM."""
     for link in (referee, subject):
-        link.send(b"".join(encode(*args) for args in batch if link is subject or args[0] != "SPOP"))
+        link.send(b"".join(encode(*args) for args in batch if link is subject or args[0] not in DEPENDENT))
     for args in batch:
         got = subject.frame()
-        if args[0] != "SPOP":
+        if args[0] not in DEPENDENT:
             want = referee.frame()
-        elif got[:1] == b"-" or (popped := decode(got)) in (None, []):
+        elif b"smaller than current max_deleted_entry_id" in got:
+            # Redis 7.0 lacks this check.
+            info = without_times(referee.ok("XINFO", "STREAM", args[1]))
+            ids = args[2], info[info.index(b"max-deleted-entry-id") + 1].decode()
+            wanted, deleted = ([*map(int, one.split("-")), 0][:2] for one in ids)
+            require(wanted < deleted, f"{args} is refused, although {deleted} was deleted last")
+            continue
+        elif args[0] == "XSETID" or got[:1] == b"-" or (popped := decode(got)) in (None, []):
             referee.send(encode(*args))
             want = referee.frame()
         else:
@@ -137,7 +146,7 @@ def agree(context, referee, subjects, count, generator=Commands):
             if turn % 5 == 0 and len(keys) == 1 and suits_script:
                 args = ["EVAL", IN_SCRIPT, 1, *keys, version, *args]
             batch.append(args)
-            if args[0] == "SPOP" or sum(len(str(arg)) for args in batch for arg in args) > 50_000:
+            if args[0] in DEPENDENT or sum(len(str(arg)) for args in batch for arg in args) > 50_000:
                 run_batch(batch, referee, subject)
                 batch = []
         run_batch(batch, referee, subject)
