@@ -4,7 +4,9 @@
 //! and 15 of exponent. It prints the result with 17 decimals, without trailing zeros. The rounding is
 //! visible: 10.5 + 0.1 is 10.6, but 1000.1 + 0.1 is 1000.19999999999999996.
 //!
-//! NaN, infinity and hexadecimal input are not supported: the first two only ever lead to errors.
+//! NaN and infinity are not supported: they only ever lead to errors.
+
+use std::borrow::Cow;
 
 use rustc_apfloat::ieee::X87DoubleExtended;
 use rustc_apfloat::{Float, Round, Status};
@@ -34,7 +36,7 @@ impl F80 {
     pub(crate) const ZERO: Self = Self(X87DoubleExtended::ZERO);
     pub(crate) const INFINITY: Self = Self(X87DoubleExtended::INFINITY);
 
-    /// Reads a decimal number, which must be all of `text`, rounded to nearest.
+    /// Reads a decimal or hexadecimal number, which must be all of `text`, rounded to nearest.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, NotFinite> {
         let unsigned = match text {
             [b'-' | b'+', rest @ ..] => rest,
@@ -50,14 +52,8 @@ impl F80 {
                 number
             });
         }
-        // The crate accepts more, such as hexadecimal numbers and exponents without digits.
-        let is_decimal = text.len() <= TEXT_BYTES_MAX
-            && text.iter().all(|byte| b"0123456789.eE+-".contains(byte))
-            && matches!(text, [.., b'0'..=b'9' | b'.']);
-        let number = str::from_utf8(text)
-            .ok()
-            .filter(|_| is_decimal)
-            .and_then(|text| X87DoubleExtended::from_str_r(text, Round::NearestTiesToEven).ok())
+        let number = spelled_for_crate(text)
+            .and_then(|text| X87DoubleExtended::from_str_r(&text, Round::NearestTiesToEven).ok())
             .ok_or(NotFinite::Invalid)?;
         let is_too_small = number.value.is_zero() && number.status != Status::OK;
         if is_too_small || number.value.is_infinite() {
@@ -202,6 +198,30 @@ pub(super) fn fixed(number: f64, decimals_count: u32) -> String {
     text
 }
 
+/// Whether a text begins like a hexadecimal number.
+pub(crate) fn is_hexadecimal(text: &[u8]) -> bool {
+    matches!(
+        text,
+        [b'0', b'x' | b'X', ..] | [b'-' | b'+', b'0', b'x' | b'X', ..]
+    )
+}
+
+/// Unlike C, the crate accepts exponents without digits, and demands one of a hexadecimal number.
+fn spelled_for_crate(text: &[u8]) -> Option<Cow<'_, str>> {
+    let words = str::from_utf8(text)
+        .ok()
+        .filter(|_| text.len() <= TEXT_BYTES_MAX)?;
+    if is_hexadecimal(text) {
+        return match words.split_once(['p', 'P']) {
+            Some((_, exponent)) => exponent.parse::<i16>().is_ok().then(|| words.into()),
+            None => Some(format!("{words}p0").into()),
+        };
+    }
+    let is_decimal = text.iter().all(|byte| b"0123456789.eE+-".contains(byte))
+        && matches!(text, [.., b'0'..=b'9' | b'.']);
+    is_decimal.then(|| words.into())
+}
+
 #[cfg(test)]
 mod tests {
     use super::{F80, NotFinite};
@@ -260,9 +280,32 @@ mod tests {
     }
 
     #[test]
+    fn hexadecimal_numbers_are_read_as_in_c() {
+        assert_eq!(sum("0x3", "+0x.8"), "3.5");
+        assert_eq!(sum("-0X1.8P1", "0x1e"), "27");
+    }
+
+    #[test]
     fn bad_texts_are_refused() {
         for text in [
-            "", "-", ".", "e5", "1e", "1e+", " 1", "1 ", "1.2.3", "abc", "nan", "--1",
+            "",
+            "-",
+            ".",
+            "e5",
+            "1e",
+            "1e+",
+            " 1",
+            "1 ",
+            "1.2.3",
+            "abc",
+            "nan",
+            "--1",
+            "0x",
+            "0x.",
+            "0x1p",
+            "0xg",
+            "0x-1",
+            "0x1p99999999999",
         ] {
             assert_eq!(
                 F80::parse(text.as_bytes()),

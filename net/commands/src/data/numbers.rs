@@ -4,7 +4,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_float;
 use fulmar_shard::{Attributes, Content, Expiry, KeyEvent};
 
-use super::f80::{F80, NotFinite};
+use super::f80::{F80, NotFinite, is_hexadecimal};
 use crate::arguments::integer;
 use crate::table::declare::*;
 
@@ -49,9 +49,10 @@ fn add(call: &mut Call<'_>, delta: i64) -> Replied {
 fn incr_by_float(call: &mut Call<'_>) -> Replied {
     let mut entry = call.keys.entry(call.args[1]);
     entry.peek_string()?;
-    if parse_float(call.args[2])
-        .ok_or(CommandError::NotAFloat)?
-        .is_infinite()
+    if !is_hexadecimal(call.args[2])
+        && parse_float(call.args[2])
+            .ok_or(CommandError::NotAFloat)?
+            .is_infinite()
     {
         return Err(CommandError::IncrementNotFinite);
     }
