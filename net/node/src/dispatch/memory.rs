@@ -33,6 +33,8 @@ const HOLDING_BYTES: usize = 5 << 20;
 const REFUSING_BYTES: usize = 3 << 20;
 /// No client is disconnected for so few unread messages.
 const FEW_MESSAGES_BYTES: usize = 16 << 10;
+/// What the messages of slow clients leave of the overdraft. A disconnected client's memory stays resident for a moment.
+const BACKLOG_MARGIN_BYTES: usize = OVERDRAFT_BYTES_MAX / 4 * 3;
 /// The most pages that are emptied in a turn for buffers that are filled already.
 const PAGES_PER_TURN: usize = 2;
 
@@ -264,17 +266,18 @@ impl<'n> Memory<'n> {
             return true;
         }
         let (budget, mail) = (&self.process.budget, &self.process.pushes.memory);
+        // A client that has kept up so far will free its memory soon. The others get less of the overdraft.
+        let is_behind = unsent > FEW_MESSAGES_BYTES;
+        let wanted = bytes + usize::from(is_behind) * BACKLOG_MARGIN_BYTES;
         while budget.fits_buffers(bytes) {
             let before = mail.bytes();
-            let Err(shortage) = budget.make_room_for_messages(bytes, PAGES_PER_TURN) else {
+            let Err(shortage) = budget.make_room_for_messages(wanted, PAGES_PER_TURN) else {
                 return true;
             };
             // The messages about these evictions take more than was freed.
             let is_futile = mail.bytes() > before + PAGES_PER_TURN * PAGE_BYTES;
             if is_futile || shortage != Shortage::Shrinking {
-                // A client that has kept up so far will free its memory soon.
-                let is_hopeless = is_futile && unsent > FEW_MESSAGES_BYTES;
-                return !is_hopeless && budget.excess_bytes(bytes) == 0;
+                return !(is_futile && is_behind) && budget.excess_bytes(bytes) == 0;
             }
         }
         false
