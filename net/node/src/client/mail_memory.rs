@@ -13,8 +13,6 @@ use fulmar_shard::{Account, Budget, Charge};
 
 use crate::locks::lock;
 
-/// A mailbox is not counted up to this size, so that a few messages touch no shared counter.
-const UNCOUNTED_BYTES: usize = 512;
 /// With this much beyond the limit, summaries replace further messages.
 const SUMMARY_BYTES: usize = 2 << 20;
 /// With this much for each shard, clients are disconnected.
@@ -33,7 +31,7 @@ pub(super) enum Room {
 
 #[derive(Debug)]
 pub(crate) struct MailMemory {
-    budget: Arc<Budget>,
+    pub(super) budget: Arc<Budget>,
     bytes: AtomicUsize,
     charged_bytes: AtomicUsize,
     lasting: Mutex<Lasting>,
@@ -76,8 +74,17 @@ impl MailMemory {
         }
     }
 
-    fn room(&self) -> Room {
-        let bytes = self.bytes.load(Relaxed);
+    pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> MailCharge {
+        self.bytes.fetch_add(bytes, Relaxed);
+        let all = Arc::clone(self);
+        MailCharge { all, bytes }
+    }
+
+    pub(super) fn room(&self) -> Room {
+        let bytes = self.bytes();
+        if bytes < SUMMARY_BYTES {
+            return Room::Ample;
+        }
         let covered = (self.charged_bytes.load(Relaxed))
             .saturating_add_signed(self.budget.available())
             .min(self.budget.limit() / 2);
@@ -90,32 +97,15 @@ impl MailMemory {
     }
 }
 
-/// One mailbox's part of that memory. It is counted in steps.
-#[derive(Debug, Default)]
+/// A part of that memory, which is counted until this is dropped.
+#[derive(Debug)]
 pub(super) struct MailCharge {
+    all: Arc<MailMemory>,
     bytes: usize,
-    counted: Option<(Arc<MailMemory>, usize)>,
-}
-
-impl MailCharge {
-    /// Adds a message. The room is looked at only at each step.
-    pub(super) fn add(&mut self, bytes: usize, all: &Arc<MailMemory>) -> Room {
-        self.bytes += bytes;
-        if self.bytes <= UNCOUNTED_BYTES + self.counted.as_ref().map_or(0, |one| one.1) {
-            return Room::Ample;
-        }
-        let (_, counted) = self.counted.get_or_insert_with(|| (Arc::clone(all), 0));
-        let ahead = self.bytes + (self.bytes / 8).max(UNCOUNTED_BYTES);
-        all.bytes
-            .fetch_add(ahead - std::mem::replace(counted, ahead), Relaxed);
-        all.room()
-    }
 }
 
 impl Drop for MailCharge {
     fn drop(&mut self) {
-        if let Some((all, counted)) = &self.counted {
-            all.bytes.fetch_sub(*counted, Relaxed);
-        }
+        self.all.bytes.fetch_sub(self.bytes, Relaxed);
     }
 }

@@ -27,11 +27,14 @@ use super::mail_memory::{MailCharge, MailMemory, Room};
 use crate::config::buffer_limit::BufferLimit;
 use crate::host::ConnectionId;
 use crate::locks::lock;
+use crate::wire::output::Output;
 use crate::wire::replies::Replies;
 use crate::wire::segment::Shared;
 
-/// What the allocation of a short message takes beside its text.
-const MESSAGE_OVERHEAD_BYTES: usize = 32;
+/// What a message takes beside its text, with the overhead of its two allocations.
+const MESSAGE_OVERHEAD_BYTES: usize = size_of::<Message>() + 56;
+/// A mailbox with so few bytes takes another message even if memory is short.
+const FEW_BYTES: usize = 512;
 /// A mailbox grows in blocks of so many messages. Lists that double would leave as much again in holes of the heap.
 const BLOCK_PUSHES: usize = 64;
 
@@ -60,31 +63,27 @@ impl PushKind {
     }
 }
 
-/// What follows the head of a message. All receivers share it.
+/// A message that all its receivers share. It is one pointer, since a burst can leave millions of them in the mailboxes.
 #[derive(Clone, Debug)]
-pub(crate) enum Rest {
+pub(crate) struct Push(Arc<Message>);
+
+#[derive(Debug)]
+struct Message {
+    kind: &'static PushKind,
+    rest: Rest,
+    _charge: MailCharge,
+}
+
+/// What follows the head of a message.
+#[derive(Debug)]
+enum Rest {
     /// It is copied into each receiver's output.
-    Short(Arc<[u8]>),
+    Short(Box<[u8]>),
     /// It is sent from where it is, and counts towards the memory limit by itself.
     Long(Arc<Shared>),
 }
 
-impl Rest {
-    pub(crate) fn new(bytes: Vec<u8>, budget: &Arc<Budget>) -> Self {
-        match bytes.len() < LEASED_BYTES_MIN {
-            true => Self::Short(bytes.into()),
-            false => Self::Long(Shared::new(bytes, budget)),
-        }
-    }
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Push {
-    pub(crate) kind: &'static PushKind,
-    pub(crate) rest: Rest,
-}
-
-impl Push {
+impl Message {
     fn write_to(&self, out: &mut Replies, version: RespVersion) {
         out.bytes
             .extend_from_slice(text_in(self.kind.heads, version));
@@ -101,16 +100,6 @@ impl Push {
             Rest::Short(bytes) => (head + bytes.len(), head + bytes.len()),
             Rest::Long(shared) => (head + shared.bytes.len(), head),
         }
-    }
-
-    /// About what it takes in a mailbox. A later receiver counts a part of the text too, since the first may read it sooner.
-    fn heap_bytes(&self) -> usize {
-        let Rest::Short(bytes) = &self.rest else {
-            return size_of::<Self>();
-        };
-        // One of the owners may be the sender.
-        let receivers_count = (Arc::strong_count(bytes) - 1).max(1);
-        size_of::<Self>() + (bytes.len() + MESSAGE_OVERHEAD_BYTES) / receivers_count
     }
 }
 
@@ -142,22 +131,37 @@ struct Contents {
 
 #[derive(Debug, Default)]
 struct Mail {
-    full_blocks: Vec<Vec<Push>>,
+    full_blocks: Vec<(Vec<Push>, MailCharge)>,
     block: Vec<Push>,
     /// Further messages of this kind were dropped, so its summary comes last.
     summarized: Option<&'static PushKind>,
     bytes: usize,
     copied_bytes: usize,
-    charge: MailCharge,
 }
 
 impl Mail {
-    fn add(&mut self, push: Push) {
+    fn add(&mut self, push: Push, memory: &Arc<MailMemory>) {
         if self.block.len() == BLOCK_PUSHES {
             let full = std::mem::replace(&mut self.block, Vec::with_capacity(BLOCK_PUSHES));
-            self.full_blocks.push(full);
+            let charge = memory.charge(size_of_val(&*full) + size_of::<(Vec<Push>, MailCharge)>());
+            self.full_blocks.push((full, charge));
         }
         self.block.push(push);
+    }
+
+    fn write_to(self, out: &mut Replies, version: RespVersion) {
+        let blocks = self.full_blocks.into_iter().map(|(block, _)| block);
+        for push in blocks.flatten().chain(self.block) {
+            push.0.write_to(out, version);
+        }
+        if let Some(PushKind {
+            heads,
+            summary: Some(rest),
+        }) = self.summarized
+        {
+            out.bytes.extend_from_slice(text_in(*heads, version));
+            out.bytes.extend_from_slice(text_in(*rest, version));
+        }
     }
 }
 
@@ -183,24 +187,14 @@ impl Mailbox {
         lock(&self.contents).place.is_some()
     }
 
-    /// Appends all messages to the replies in `out`.
-    pub(crate) fn empty(&self, out: &mut Replies, version: RespVersion) {
+    /// Appends all messages to the replies in `output`.
+    pub(crate) fn empty(&self, output: &mut Output, version: RespVersion) {
         let mut contents = lock(&self.contents);
         self.has_some.store(false, Ordering::Relaxed);
         let mail = std::mem::take(&mut contents.mail);
         // Other senders need not wait for the copying.
         drop(contents);
-        for push in mail.full_blocks.into_iter().flatten().chain(mail.block) {
-            push.write_to(out, version);
-        }
-        if let Some(PushKind {
-            heads,
-            summary: Some(rest),
-        }) = mail.summarized
-        {
-            out.bytes.extend_from_slice(text_in(*heads, version));
-            out.bytes.extend_from_slice(text_in(*rest, version));
-        }
+        output.push(mail.copied_bytes, |out| mail.write_to(out, version));
     }
 
     /// The client has disconnected.
@@ -260,22 +254,41 @@ impl Pushes {
         (load(&self.bytes_max), load(&self.soft_bytes_max))
     }
 
+    /// A message of this kind, in which `rest` follows the head.
+    pub(crate) fn message(&self, kind: &'static PushKind, rest: Vec<u8>) -> Push {
+        let (short_bytes, rest) = match rest.len() < LEASED_BYTES_MIN {
+            true => (rest.len(), Rest::Short(rest[..].into())),
+            false => (0, Rest::Long(Shared::new(rest, &self.memory.budget))),
+        };
+        Push(Arc::new(Message {
+            kind,
+            rest,
+            _charge: self.memory.charge(short_bytes + MESSAGE_OVERHEAD_BYTES),
+        }))
+    }
+
     /// Sends a message to a client, unless it has disconnected.
     pub(crate) fn send(&self, mailbox: &Mailbox, push: Push) {
         let mut contents = lock(&mailbox.contents);
         if contents.place.is_none() || mailbox.is_overfull() {
             return;
         }
-        let (mail, has_summary) = (&mut contents.mail, push.kind.summary.is_some());
+        let (mail, has_summary) = (&mut contents.mail, push.0.kind.summary.is_some());
         if has_summary && mail.summarized.is_some() {
             return;
         }
-        let (bytes, copied_bytes) = push.bytes();
+        let room = match mail.bytes <= FEW_BYTES {
+            true => Room::Ample,
+            false => self.memory.room(),
+        };
+        let (bytes, copied_bytes) = push.0.bytes();
         mail.bytes += bytes;
         mail.copied_bytes += copied_bytes;
-        match mail.charge.add(push.heap_bytes(), &self.memory) {
-            Room::Short | Room::None if has_summary => mail.summarized = Some(push.kind),
-            Room::Ample | Room::Short if mail.bytes <= self.bytes_max().0 => mail.add(push),
+        match room {
+            Room::Short | Room::None if has_summary => mail.summarized = Some(push.0.kind),
+            Room::Ample | Room::Short if mail.bytes <= self.bytes_max().0 => {
+                mail.add(push, &self.memory)
+            }
             _ => return self.overflow(mailbox, &mut contents),
         }
         if !mailbox.has_some.swap(true, Ordering::Relaxed) {
@@ -339,28 +352,25 @@ mod tests {
         Pushes::new(cores_count, &budget)
     }
 
-    fn push(text: &str) -> Push {
-        Push {
-            kind: &PLAIN,
-            rest: super::Rest::Short(text.as_bytes().into()),
-        }
+    fn push(pushes: &Pushes, text: &str) -> Push {
+        pushes.message(&PLAIN, text.into())
     }
 
     fn contents(mailbox: &Mailbox, version: RespVersion) -> String {
-        let mut out = super::Replies::default();
+        let mut out = super::Output::default();
         mailbox.empty(&mut out, version);
-        String::from_utf8(out.bytes).expect("text")
+        String::from_utf8(out.take_ready().bytes).expect("text")
     }
 
     #[test]
     fn a_mailbox_is_listed_once_and_keeps_the_order() {
         let (pushes, mailbox) = (with_free_memory(2, 1 << 30), Mailbox::default());
-        pushes.send(&mailbox, push("lost"));
+        pushes.send(&mailbox, push(&pushes, "lost"));
         assert!(!mailbox.has_some(), "nobody is there yet");
         let id = ConnectionId::new(7, 0);
         pushes.place(&mailbox, 1, id);
         for text in [":1\r\n", ":2\r\n"] {
-            pushes.send(&mailbox, push(text));
+            pushes.send(&mailbox, push(&pushes, text));
         }
         assert_eq!(pushes.lists.take_updated().collect::<Vec<_>>(), [1]);
         assert_eq!(pushes.lists.take_updated().count(), 0, "told once");
@@ -370,7 +380,7 @@ mod tests {
             contents(&mailbox, RespVersion::Resp3),
             ">1\r\n:1\r\n>1\r\n:2\r\n"
         );
-        pushes.send(&mailbox, push(":3\r\n"));
+        pushes.send(&mailbox, push(&pushes, ":3\r\n"));
         assert_eq!(
             pushes.lists.take(1),
             [Notice::Mail(id)],
@@ -383,13 +393,13 @@ mod tests {
     fn a_mailbox_moves_with_its_client() {
         let (pushes, mailbox) = (with_free_memory(2, 1 << 30), Mailbox::default());
         pushes.place(&mailbox, 0, ConnectionId::new(1, 0));
-        pushes.send(&mailbox, push(":1\r\n"));
+        pushes.send(&mailbox, push(&pushes, ":1\r\n"));
         let id = ConnectionId::new(5, 0);
         pushes.place(&mailbox, 1, id);
         assert_eq!(pushes.lists.take(1), [Notice::Mail(id)]);
         assert_eq!(contents(&mailbox, RespVersion::Resp2), "*1\r\n:1\r\n");
         mailbox.close();
-        pushes.send(&mailbox, push(":2\r\n"));
+        pushes.send(&mailbox, push(&pushes, ":2\r\n"));
         assert_eq!(pushes.lists.take(1), []);
     }
 
@@ -397,7 +407,7 @@ mod tests {
     fn what_is_too_much_is_dropped_at_once() {
         let (pushes, mailbox) = (with_free_memory(1, 1 << 30), Mailbox::default());
         pushes.place(&mailbox, 0, ConnectionId::new(1, 0));
-        let large = push(&"x".repeat(pushes.bytes_max().0 / 4));
+        let large = push(&pushes, &"x".repeat(pushes.bytes_max().0 / 4));
         for _ in 0..3 {
             pushes.send(&mailbox, large.clone());
         }
@@ -418,10 +428,9 @@ mod tests {
                 pushes.place(mailbox, 0, ConnectionId::new(1, 0));
             }
             for _ in 0..10_000 {
-                let rest = push(":1\r\n").rest;
+                let push = pushes.message(kind, ":1\r\n".into());
                 for mailbox in &mailboxes {
-                    let rest = rest.clone();
-                    pushes.send(mailbox, Push { kind, rest });
+                    pushes.send(mailbox, push.clone());
                 }
             }
             let (lost, kept): (Vec<_>, Vec<_>) =

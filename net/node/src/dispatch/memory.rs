@@ -266,18 +266,24 @@ impl<'n> Memory<'n> {
             return true;
         }
         let (budget, mail) = (&self.process.budget, &self.process.pushes.memory);
-        // A client that has kept up so far will free its memory soon. The others get less of the overdraft.
+        // A client that has kept up so far will free its memory soon. The others get less of the overdraft,
+        // and so do all while the mailboxes use the fixed base too.
         let is_behind = unsent > FEW_MESSAGES_BYTES;
-        let wanted = bytes + usize::from(is_behind) * BACKLOG_MARGIN_BYTES;
+        let wanted = bytes
+            + match is_behind {
+                true => BACKLOG_MARGIN_BYTES,
+                false => BACKLOG_MARGIN_BYTES.min(mail.bytes() / 2),
+            };
         while budget.fits_buffers(bytes) {
             let before = mail.bytes();
-            let Err(shortage) = budget.make_room_for_messages(wanted, PAGES_PER_TURN) else {
+            let Err(shortage) = budget.make_room_for_buffers(wanted, PAGES_PER_TURN, &mut ())
+            else {
                 return true;
             };
             // The messages about these evictions take more than was freed.
             let is_futile = mail.bytes() > before + PAGES_PER_TURN * PAGE_BYTES;
             if is_futile || shortage != Shortage::Shrinking {
-                return !(is_futile && is_behind) && budget.excess_bytes(bytes) == 0;
+                return !(is_futile && is_behind) && budget.excess_bytes(bytes + mail.bytes()) == 0;
             }
         }
         false

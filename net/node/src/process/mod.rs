@@ -148,7 +148,7 @@ impl Process {
                 .for_each(|shard| shard.use_flash(&flash.tier));
         }
         let pushes = Arc::new(Pushes::new(cores_count, &budget));
-        let pubsub = Arc::new(PubSub::new(cores_count, parts.hasher, Arc::clone(&budget)));
+        let pubsub = Arc::new(PubSub::new(cores_count, parts.hasher));
         Self {
             homes: HomeTable::even(parts.config.shards),
             hasher: parts.hasher,

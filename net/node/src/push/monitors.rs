@@ -11,7 +11,7 @@ use fulmar_commands::table::{CommandId, CommandSpec, Flags};
 use fulmar_engine::Database;
 use fulmar_protocol::command::Argv;
 
-use crate::client::pushes::{Push, PushKind, Pushes, Rest};
+use crate::client::pushes::{PushKind, Pushes};
 use crate::client::registry::Registration;
 use crate::host::Clocks;
 use crate::locks::lock;
@@ -73,10 +73,7 @@ impl Monitors {
             line.push('"');
         }
         line.push_str("\r\n");
-        let push = Push {
-            kind: &const { PushKind::new([""; 2]) },
-            rest: Rest::Short(line.as_bytes().into()),
-        };
+        let push = pushes.message(&const { PushKind::new([""; 2]) }, line.into_bytes());
         for client in lock(&self.clients).iter() {
             pushes.send(&client.mailbox, push.clone());
         }

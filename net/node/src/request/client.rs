@@ -401,7 +401,7 @@ impl Client {
         let mailbox = &self.registration.mailbox;
         if self.stage() != Some(Stage::Replying) {
             let before = output.pushed_bytes();
-            output.push(|out| mailbox.empty(out, self.state.version()));
+            mailbox.empty(output, self.state.version());
             self.exempt_pushes(output.pushed_bytes() - before);
         }
     }

@@ -23,9 +23,10 @@ use super::windows::{WINDOW_BYTES, Windows};
 /// Parsing stops at this many unsent bytes of replies, and continues below half of it.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 256 * 1_024;
 
-/// Unsent messages are kept in chunks of about this size. One growing buffer would be copied, which pauses the
-/// core.
-const CHUNK_BYTES: usize = 128 * 1_024;
+/// Unsent messages are kept in chunks. One growing buffer would be copied, which pauses the core, and leaves holes
+/// in the heap that the memory limit does not count.
+const CHUNK_BYTES_MIN: usize = 4 * 1_024;
+const CHUNK_BYTES_MAX: usize = 128 * 1_024;
 
 /// The id of a pending reply; each is greater than the last by one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,17 +96,17 @@ impl Output {
         &mut self.replies().bytes
     }
 
-    /// Appends a message that is not a reply.
-    pub(crate) fn push(&mut self, write: impl FnOnce(&mut Replies)) {
-        // The margin is for this message.
-        if self.ready.bytes.len() >= CHUNK_BYTES - CHUNK_BYTES / 8 {
-            let next = Vec::with_capacity(CHUNK_BYTES).into();
-            let mut chunk = std::mem::replace(&mut self.ready, next);
-            chunk.bytes.shrink_to_fit();
+    /// Appends messages that are not replies, and of which `bytes` are copied.
+    pub(crate) fn push(&mut self, bytes: usize, write: impl FnOnce(&mut Replies)) {
+        let length = self.ready.bytes.len();
+        if length >= CHUNK_BYTES_MIN && length + bytes > self.ready.bytes.capacity() {
+            let next = Vec::with_capacity(self.bytes().min(CHUNK_BYTES_MAX).max(bytes)).into();
+            let chunk = std::mem::replace(&mut self.ready, next);
             self.chunks_bytes += chunk.len();
             self.chunks_heap_bytes += chunk.heap_bytes();
             self.chunks.push_back(chunk);
         }
+        self.writer().reserve(bytes);
         let before = self.replies().len();
         write(self.replies());
         self.pushed_bytes += self.replies().len() - before;
@@ -403,7 +404,7 @@ mod tests {
     use fulmar_protocol::resp::RespVersion;
     use fulmar_shard::ValueSink;
 
-    use super::{CHUNK_BYTES, Output, Pool, ReplyId};
+    use super::{CHUNK_BYTES_MAX, Output, Pool, ReplyId};
     use crate::wire::replies::Replies;
     use crate::wire::replies::tests::{Values, all_bytes};
 
@@ -420,7 +421,9 @@ mod tests {
         let (mut output, mut expected) = (Output::default(), Vec::new());
         for number in 0..100_000 {
             let message = format!("message {number}");
-            output.push(|out| out.bytes.extend_from_slice(message.as_bytes()));
+            output.push(message.len(), |out| {
+                out.bytes.extend_from_slice(message.as_bytes())
+            });
             write(&mut output, "reply");
             expected.extend(message.bytes().chain(*b"reply"));
         }
@@ -428,7 +431,7 @@ mod tests {
         while !output.is_empty() {
             assert_eq!(output.bytes(), expected.len() - sent.len());
             let chunk = output.take_ready().bytes;
-            assert!(chunk.capacity() <= CHUNK_BYTES);
+            assert!(chunk.capacity() <= CHUNK_BYTES_MAX);
             sent.extend(chunk);
         }
         assert!(sent == expected);

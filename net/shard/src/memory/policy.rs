@@ -360,26 +360,27 @@ impl Budget {
     /// # Errors
     /// There is none now.
     pub fn limit_overdraft(&self, held: &mut dyn Held) -> Result<(), Shortage> {
-        match self
-            .overdraft_bytes()
-            .saturating_sub(self.overdraft_bytes_max())
-        {
-            0 => Ok(()),
-            // After the limit was lowered, the items owe more than that.
-            lacking => self.make_room(self.available() + lacking.cast_signed(), usize::MAX, held),
+        match self.overdraft_bytes() <= self.overdraft_bytes_max() {
+            true => Ok(()),
+            false => self.make_room_for_buffers(0, usize::MAX, held),
         }
     }
 
-    /// Takes a step towards room for so many more bytes of messages, which may use the overdraft.
+    /// Makes room for so many more bytes of buffers, which may use the overdraft.
     ///
     /// # Errors
-    /// There is none yet.
-    pub fn make_room_for_messages(&self, bytes: usize, pages_max: usize) -> Result<(), Shortage> {
+    /// There is none, even after `pages_max` pages were emptied.
+    pub fn make_room_for_buffers(
+        &self,
+        bytes: usize,
+        pages_max: usize,
+        held: &mut dyn Held,
+    ) -> Result<(), Shortage> {
         let allowed = self.overdraft_bytes_max() + self.loan_bytes();
         // After the limit was lowered, the items owe more than the buffers.
         let owed = self.available().min(0) + self.uncovered_bytes().cast_signed();
         let wanted = owed + bytes.cast_signed() - allowed.cast_signed();
-        self.make_room(wanted, pages_max, &mut ())
+        self.make_room(wanted, pages_max, held)
     }
 
     // --- connections ---

@@ -82,7 +82,7 @@ pub(super) struct FollowerSender {
     gap_news: Option<RangeSet>,
     /// The number of the last receipt that was sent.
     last_receipt: u64,
-    /// The place up to which read keys were reported, and when that last happened.
+    /// The place up to which read keys were reported.
     touches_cursor: LogOffset,
     /// When the last report of reads was sent, and in which period.
     touches_sent: (Time, u32),

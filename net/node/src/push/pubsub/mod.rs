@@ -27,13 +27,12 @@ use fulmar_engine::KeyHasher;
 use fulmar_protocol::command::{Publication, glob};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{ReplySink, node};
-use fulmar_shard::Budget;
 
 pub(crate) use self::key_events::{KeyEvents, names_key_events};
 use self::patterns::Patterns;
 pub(crate) use self::subscribers::shrink;
 use self::subscribers::{ByName, Subscribers};
-use crate::client::pushes::{Push, PushKind, Pushes, Rest};
+use crate::client::pushes::{PushKind, Pushes};
 use crate::client::registry::Registration;
 use crate::client::subscriptions::KINDS;
 use crate::cluster::map::endpoint::Endpoint;
@@ -52,7 +51,6 @@ const PATTERN_MESSAGE: &PushKind =
 
 /// The register of subscriptions.
 pub(crate) struct PubSub {
-    budget: Arc<Budget>,
     parts: Box<[Mutex<Part>]>,
     patterns: Mutex<Patterns>,
     channels_count: AtomicUsize,
@@ -78,13 +76,12 @@ impl Part {
 }
 
 impl PubSub {
-    pub(crate) fn new(cores_count: usize, hasher: KeyHasher, budget: Arc<Budget>) -> Self {
+    pub(crate) fn new(cores_count: usize, hasher: KeyHasher) -> Self {
         let part = || Part {
             channels: ByName::with_hasher(hasher),
             shard_channels: ByName::with_hasher(hasher),
         };
         Self {
-            budget,
             parts: (0..PARTS_COUNT).map(|_| Mutex::new(part())).collect(),
             patterns: Mutex::new(Patterns::new(hasher)),
             channels_count: AtomicUsize::new(0),
@@ -186,13 +183,9 @@ impl PubSub {
         let mut part = self.part(message.channel);
         let mut count = 0;
         let mut send = |kind, words: &[&[u8]], subscribers: &Subscribers| {
-            let rest = Rest::new(encode(words), &self.budget);
+            let push = pushes.message(kind, encode(words));
             for client in subscribers.iter().filter(|client| is_meant(client)) {
-                let push = Push {
-                    kind,
-                    rest: rest.clone(),
-                };
-                pushes.send(&client.mailbox, push);
+                pushes.send(&client.mailbox, push.clone());
                 count += 1;
             }
         };

@@ -29,7 +29,7 @@ use fulmar_shard::{Cause, Change, Listener, RangeOf, Shard, ShardMask};
 use self::executing::Executors;
 pub(crate) use self::executing::{Executing, TrackingClient};
 use self::table::Table;
-use crate::client::pushes::{Push, PushKind, Pushes, Rest, text_in};
+use crate::client::pushes::{Push, PushKind, Pushes, text_in};
 use crate::client::registry::Registration;
 use crate::client::state::ClientState;
 use crate::client::tracking::Tracking as TrackingMode;
@@ -93,11 +93,7 @@ impl Tracker {
     }
 
     /// Sends the message that some keys, or all, are outdated.
-    fn notify(&self, pushes: &Pushes, rest: Rest) {
-        let push = Push {
-            kind: INVALIDATE,
-            rest,
-        };
+    fn notify(&self, pushes: &Pushes, push: Push) {
         let Some((id, target)) = &self.redirect else {
             return self.client.push(pushes, push, false);
         };
@@ -105,10 +101,7 @@ impl Tracker {
             Some(target) => target.push(pushes, push, true),
             None => {
                 self.client.set_redirect_broken(true);
-                let push = Push {
-                    kind: REDIRECT_BROKEN,
-                    rest: Rest::Short(format!(":{id}\r\n").as_bytes().into()),
-                };
+                let push = pushes.message(REDIRECT_BROKEN, format!(":{id}\r\n").into_bytes());
                 self.client.push(pushes, push, false);
             }
         }
@@ -116,7 +109,7 @@ impl Tracker {
 
     fn notify_all(&self, pushes: &Pushes) {
         let null = text_in(ALL_KEYS, self.client.version());
-        self.notify(pushes, Rest::Short(null.into()));
+        self.notify(pushes, pushes.message(INVALIDATE, null.into()));
     }
 }
 
@@ -279,7 +272,10 @@ impl Tracking {
         let clients = read(&self.clients);
         match (clients.get(&id), keys) {
             (Some(tracker), Some(keys)) => {
-                tracker.notify(&self.pushes, encode(keys.iter().map(|key| &**key)));
+                tracker.notify(
+                    &self.pushes,
+                    invalidation(&self.pushes, keys.iter().map(|key| &**key)),
+                );
             }
             (Some(tracker), None) => tracker.notify_all(&self.pushes),
             (None, _) => {}
@@ -316,24 +312,24 @@ impl Tracking {
 
     /// Tells the clients that have read a key that it is outdated.
     fn notify(&self, readers: &[u64], key: &[u8], by: Option<u64>) {
-        let rest = encode(std::iter::once(key));
+        let push = invalidation(&self.pushes, std::iter::once(key));
         let clients = read(&self.clients);
         let trackers = readers.iter().filter_map(|id| clients.get(id));
         for tracker in trackers.filter(|tracker| tracker.cares(by)) {
-            tracker.notify(&self.pushes, rest.clone());
+            tracker.notify(&self.pushes, push.clone());
         }
     }
 
     fn broadcast(&self, key: &[u8], by: Option<u64>) {
-        let mut rest = None;
+        let mut push = None;
         let by_prefix = read(&self.by_prefix);
         let fitting = by_prefix
             .iter()
             .filter(|(prefix, _)| key.starts_with(prefix));
         let trackers = fitting.flat_map(|(_, trackers)| trackers);
         for tracker in trackers.filter(|tracker| tracker.cares(by)) {
-            let rest = rest.get_or_insert_with(|| encode(std::iter::once(key)));
-            tracker.notify(&self.pushes, rest.clone());
+            let push = push.get_or_insert_with(|| invalidation(&self.pushes, std::iter::once(key)));
+            tracker.notify(&self.pushes, push.clone());
         }
     }
 
@@ -432,13 +428,13 @@ impl Tracking {
     }
 }
 
-/// The keys as an array, which is the same in both versions of RESP.
-fn encode<'k>(keys: impl ExactSizeIterator<Item = &'k [u8]>) -> Rest {
+/// The message that these keys are outdated. Their array is the same in both versions of RESP.
+fn invalidation<'k>(pushes: &Pushes, keys: impl ExactSizeIterator<Item = &'k [u8]>) -> Push {
     let mut out = Vec::new();
     let mut encoder = Encoder::new(&mut out, RespVersion::Resp2);
     encoder.array(keys.len());
     keys.for_each(|key| encoder.bulk(key));
-    Rest::Short(out.into())
+    pushes.message(INVALIDATE, out)
 }
 
 fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
