@@ -50,16 +50,22 @@ def a_worker_that_has_gone_takes_no_job(context):
         with primary.connect() as operator, other.connect() as patient:
             operator.ok("RPUSH", "jobs", "first", "second")
             operator.ok("CLIENT", "PAUSE", 60_000, "WRITE")
-            for node, pop in (primary, ("BLPOP", "jobs", 0)), (primary, ("LPOP", "jobs")), (other, ("BLPOP", "jobs", 0)):
+            pop, script = encode("LPOP", "jobs"), encode("EVAL", "return redis.call('LPOP', KEYS[1])", 1, "jobs")
+            for node in primary, other:
+                for request in encode("BLPOP", "jobs", 0), pop, pop * 3, script, encode("RPUSH", "jobs", "pushed") + pop * 300:
+                    with node.connect() as worker:
+                        worker.send(request)
+                        require(is_silent(worker), "a write has a reply")
                 with node.connect() as worker:
-                    worker.send(encode(*pop))
-                    require(is_silent(worker), "a pop has a reply")
+                    worker.ok("MULTI")
+                    worker.send(pop + encode("EXEC"))
+                    time.sleep(0.2)
             patient.send(encode("BLPOP", "jobs", 0))
             time.sleep(0.5)
             operator.ok("CLIENT", "UNPAUSE")
             equal(patient.reply(), [b"jobs", b"first"], "the job of the worker that has stayed")
             time.sleep(0.2)
-            equal(operator.ok("LRANGE", "jobs", 0, -1), [b"second"], "the other jobs")
+            equal(operator.ok("LRANGE", "jobs", 0, -1), [b"second", b"pushed", b"pushed"], "the other jobs")
 
 
 @check(timeout=60, **ONCE)

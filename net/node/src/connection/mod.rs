@@ -709,6 +709,15 @@ impl Connection {
         self.abort();
     }
 
+    /// One of its commands is waiting at another node. True if its client has gone meanwhile.
+    pub(crate) fn notice_gone(&mut self) -> bool {
+        let has_gone = self.has_remote_closed || self.phase == Phase::Aborted;
+        if has_gone && let Some(client) = self.session.client_mut() {
+            client.give_up_pops();
+        }
+        has_gone
+    }
+
     /// Whether it must be shut down and removed.
     pub(crate) fn is_over(&self) -> bool {
         match self.phase {

@@ -25,6 +25,11 @@ impl<B: Backend> Core<'_, B> {
             return;
         };
         nodes.detect_stalls(|id| self.connections.get_mut(id)?.delivery());
+        nodes.withdraw_kept(|id| {
+            self.connections
+                .get_mut(id)
+                .is_none_or(Connection::notice_gone)
+        });
         let has_revoked = nodes.take_has_revoked();
         self.drive_nodes();
         self.drive_acks();

@@ -149,6 +149,8 @@ pub(crate) struct Forward {
     /// A replica may answer it.
     pub(crate) may_read_replica: bool,
     pub(crate) is_untouched: bool,
+    /// Its command or transaction has other parts, which may have run.
+    pub(crate) is_one_of_several: bool,
     /// It is a pop whose client waits for it, so it can be sent again with more room for its reply.
     pub(crate) may_get_offer: bool,
     pub(crate) reply_need: Option<Box<ReplyNeed>>,
@@ -264,6 +266,8 @@ pub(crate) struct Forwards {
     delayed: Vec<Destination>,
     /// Commands on a detour that a direct link has replaced, and their clients.
     on_old_detours: Vec<(RequestId, ConnectionId)>,
+    /// The ids of the commands that their nodes are keeping, as during CLIENT PAUSE.
+    pub(super) kept: BTreeSet<u32>,
     /// The client, node and deadline of each command that has failed since the last call.
     failed: Vec<(ConnectionId, NodeId, Time)>,
     /// Bytes of incomplete replies.
@@ -296,6 +300,7 @@ impl Forward {
             is_for_sole_primary: false,
             may_read_replica: false,
             is_untouched: false,
+            is_one_of_several: false,
             may_get_offer: false,
             reply_need: None,
             is_behind_replies: false,
@@ -424,6 +429,7 @@ impl Forwards {
             spare: Vec::new(),
             delayed: Vec::new(),
             on_old_detours: Vec::new(),
+            kept: BTreeSet::new(),
             failed: Vec::new(),
             replies_bytes: 0,
             args_bytes: 0,
@@ -697,6 +703,7 @@ impl Forwards {
 
     fn apply_status(&mut self, id: RequestId, status: &Status, epoch: Epoch, now: Time) {
         if status.status == ForwardStatus::Working {
+            self.kept.insert(id.0);
             let forward = self.get(id).and_then(|place| place.forward.as_mut());
             return (forward.into_iter())
                 .for_each(|one| one.deadline = now.plus_ms(FORWARD_MS_MAX));

@@ -67,6 +67,7 @@ pub(crate) struct Part {
     pub(crate) args: Pending,
     pub(crate) may_repeat: bool,
     pub(crate) has_script: bool,
+    pub(crate) is_one_of_several: bool,
     /// The user of its scripts, if the queue has changed their rights.
     pub(crate) changed_user: Option<Arc<User>>,
 }
@@ -527,6 +528,8 @@ impl Gather {
             may_repeat: !self.is_queue && self.id().spec().may_repeat(&args.args()),
             args,
             has_script,
+            is_one_of_several: self.has_run
+                || self.in_flight.len() + self.unsent.len() + self.held_back.len() > 1,
             changed_user,
         })
     }

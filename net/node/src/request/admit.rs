@@ -49,19 +49,25 @@ impl Client {
         if self.checks.has_lost_database && (spec.is_on_data() || spec.id == CommandId::EXEC) {
             return Err(CommandError::DatabaseClosed.into());
         }
-        if !self.checks.is_paused || !self.is_held_up(spec, args, context.dispatcher) {
-            return Ok(());
+        let is_held = self.checks.is_paused && self.is_held_up(spec, args, context.dispatcher);
+        if is_held && self.is_input_over {
+            self.give_up_pops();
         }
-        // A worker that has given up waiting must not get a job later.
-        if self.is_input_over
+        if self.checks.has_given_up
             && (spec.may_take_data(args) || self.transaction.any_queued(CommandSpec::may_take_data))
         {
             self.state.is_closing = true;
-            return Err(
-                CommandError::script("ERR the connection was closed during CLIENT PAUSE").into(),
-            );
+            return Err(closed_while_waiting().into());
         }
-        Err(Event::Tick.into())
+        match is_held {
+            true => Err(Event::Tick.into()),
+            false => Ok(()),
+        }
+    }
+
+    /// It has closed its connection while a command was waiting. A worker that has given up must not get a job later.
+    pub(crate) fn give_up_pops(&mut self) {
+        (self.checks.has_given_up, self.checks.is_restricted) = (true, true);
     }
 
     fn permit(
@@ -275,4 +281,9 @@ pub(crate) fn pauses_as_write(
         Scope::Script => dispatcher.scripts.may_write(spec, args),
         _ => spec.is_write() || spec.is_publish(),
     }
+}
+
+/// The reply to a pop whose client has gone.
+pub(crate) fn closed_while_waiting() -> CommandError {
+    CommandError::script("ERR the connection was closed while its commands were waiting")
 }

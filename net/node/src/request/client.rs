@@ -74,6 +74,8 @@ pub(super) struct Checks {
     pub(super) has_rates: bool,
     /// Some commands are paused.
     pub(super) is_paused: bool,
+    /// See [`Client::give_up_pops`].
+    pub(super) has_given_up: bool,
     /// There are clients that use MONITOR.
     pub(super) is_monitored: bool,
     /// Its cluster has a sole primary.
@@ -364,6 +366,7 @@ impl Client {
             state.database != Database::FIRST && process.databases().is_spread;
         self.checks.has_rates = self.origin.can_wait() && state.user.has_rates();
         self.checks.is_restricted = self.checks.is_paused
+            || self.checks.has_given_up
             || self.checks.has_rates
             || self.checks.has_lost_database
             || self.is_read_only()

@@ -375,6 +375,10 @@ impl InboundNodeSession {
                 self.reply_room = ReplyRoom::revocable(bytes, least_bytes, Time(ms));
                 None
             }
+            (Frame::Withdraw { request }, Purpose::Forward) => {
+                self.handle_withdraw(request, context.dispatcher);
+                None
+            }
             (Frame::Forward(forward), Purpose::Forward) => self.handle_forward(&forward, context),
             (Frame::Arguments(more), Purpose::Forward) => self.handle_arguments(&more, context),
             (Frame::Part(part), Purpose::Forward) => self.handle_part(&part, context),

@@ -110,6 +110,11 @@ pub enum Frame<'a> {
         /// What the sender has memory for now.
         bytes: u64,
     },
+    /// The client of a command that has no answer yet has gone.
+    Withdraw {
+        /// The command's id.
+        request: u32,
+    },
     /// The same as [`ReplyRoom`](Self::ReplyRoom), until the sender revokes it.
     RevocableRoom {
         /// What the sender has memory for now.
@@ -230,6 +235,11 @@ impl<'a> Frame<'a> {
                 let reason = Goodbye::from_byte(body.byte()?);
                 body.finish()?;
                 Self::Goodbye(reason)
+            }
+            Kind::Withdraw => {
+                let request = u32::from_le_bytes(body.array()?);
+                body.finish()?;
+                Self::Withdraw { request }
             }
             Kind::RevocableRoom => {
                 let [bytes, least_bytes, ms] =

@@ -157,6 +157,13 @@ impl<'o> Encoder<'o> {
         draft.finish(Kind::RevocableRoom, Flags::NONE, 0);
     }
 
+    /// The client of the command `request` has gone.
+    pub fn withdraw(&mut self, request: u32) {
+        let mut draft = Draft::new(self.out);
+        draft.out.extend_from_slice(&request.to_le_bytes());
+        draft.finish(Kind::Withdraw, Flags::SKIPPABLE, 0);
+    }
+
     fn number(&mut self, kind: Kind, flags: Flags, number: u64) {
         let mut draft = Draft::new(self.out);
         draft.out.extend_from_slice(&number.to_le_bytes());

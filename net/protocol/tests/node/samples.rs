@@ -38,6 +38,7 @@ pub(crate) enum Sample {
     Clock(u64),
     ReplyRoom(u64),
     ReplyOffer(u64),
+    Withdraw(u32),
     RevocableRoom([u64; 3]),
     Relay(u64),
     Control(Vec<u8>),
@@ -69,6 +70,7 @@ impl Sample {
             Self::Clock(ms) => encoder.clock(*ms),
             Self::ReplyRoom(bytes) => encoder.reply_room(*bytes),
             Self::ReplyOffer(bytes) => encoder.reply_offer(*bytes),
+            Self::Withdraw(request) => encoder.withdraw(*request),
             Self::RevocableRoom([bytes, least_bytes, ms]) => {
                 encoder.revocable_room(*bytes, *least_bytes, *ms);
             }
@@ -111,6 +113,7 @@ impl Sample {
             Frame::Clock { ms } => Self::Clock(*ms),
             Frame::ReplyRoom { bytes } => Self::ReplyRoom(*bytes),
             Frame::ReplyOffer { bytes } => Self::ReplyOffer(*bytes),
+            Frame::Withdraw { request } => Self::Withdraw(*request),
             Frame::RevocableRoom {
                 bytes,
                 least_bytes,
@@ -307,6 +310,7 @@ fn greeting() -> impl Strategy<Value = Sample> {
         any::<u64>().prop_map(Sample::Clock),
         any::<u64>().prop_map(Sample::ReplyRoom),
         any::<u64>().prop_map(Sample::ReplyOffer),
+        any::<u32>().prop_map(Sample::Withdraw),
         any::<[u64; 3]>().prop_map(Sample::RevocableRoom),
         any::<u64>().prop_map(Sample::Relay),
         vec(any::<u8>(), 0..200).prop_map(Sample::Control),

@@ -3,7 +3,8 @@
 use fulmar_cluster::{FormatLevel, Slot};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::node::{
-    ARGUMENTS_MAX, AS_USER, Fence, ForwardHead, ForwardOptions, HOPS_MAX, Purpose, ReplyForm,
+    ARGUMENTS_MAX, AS_USER, Encoder, Fence, ForwardHead, ForwardOptions, HOPS_MAX, Purpose,
+    ReplyForm,
 };
 use fulmar_protocol::resp::RespVersion;
 use fulmar_shard::{Bug, Denial};
@@ -13,6 +14,7 @@ use super::reply_room::announce_room;
 use crate::forward::forwards::combining::Group;
 use crate::forward::forwards::{Failure, Forward, Redirection, RequestId};
 use crate::forward::frames::encode;
+use crate::host::ConnectionId;
 use crate::link::links::Remote;
 
 impl RemoteNodes<'_> {
@@ -151,6 +153,30 @@ impl RemoteNodes<'_> {
         self.forwards
             .is_behind_detour(forward.destination.connection)
             && !Bug::OvertakesDetour.is_on()
+    }
+
+    /// Tells the nodes that keep a write waiting if its client has gone.
+    #[inline]
+    pub(crate) fn withdraw_kept(&mut self, mut notice_gone: impl FnMut(ConnectionId) -> bool) {
+        if self.forwards.kept.is_empty() {
+            return;
+        }
+        let mut kept = std::mem::take(&mut self.forwards.kept);
+        kept.retain(|&id| {
+            let is_whole_write = |one: &&Forward| one.may_write() && !one.is_one_of_several;
+            let Some(forward) = self.forwards.sent(RequestId(id)).filter(is_whole_write) else {
+                return false;
+            };
+            let link = Remote::Node(forward.node).link_for(Purpose::Forward);
+            if notice_gone(forward.destination.connection)
+                && let Some(out) = self.links.writer(link, self.now)
+            {
+                Encoder::new(out).withdraw(id);
+                return false;
+            }
+            true
+        });
+        self.forwards.kept = kept;
     }
 
     // --- hot counters ---

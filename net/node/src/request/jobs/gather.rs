@@ -200,6 +200,7 @@ impl Gathering {
                             };
                             forward.database = client.state.database;
                             forward.is_untouched = self.is_no_touch;
+                            forward.is_one_of_several = part.is_one_of_several;
                             forward.due_by(self.gather.deadline());
                         });
                 }

@@ -16,9 +16,12 @@ use fulmar_protocol::resp::{RespVersion, Slices};
 use fulmar_shard::Database;
 use fulmar_shard::{Bug, CopyReads, Input};
 
-use super::deferred::{DeferredCommand, State, is_held_by_pause, is_pause_on, ranges_of};
+use super::deferred::{
+    DeferredCommand, State, is_held_by_pause, is_pause_on, may_take_data, ranges_of,
+};
 use super::{InboundNodeSession, Phase};
 use crate::cluster::serving::Serving;
+use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::dispatch::waits::Wake;
 use crate::forward::forwards::DEFERRED_MS_MAX;
@@ -28,6 +31,7 @@ use crate::forward::remote_nodes::TURN_GAP_MS_MAX;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::report::overview::Overview;
+use crate::request::admit::closed_while_waiting;
 use crate::request::jobs::key_dump;
 use crate::request::jobs::{acks, news, scan};
 use crate::request::{Client, Context, Origin, Request, Stage};
@@ -54,6 +58,8 @@ pub(super) struct ForwardedCommand {
     room: ReplyRoom,
     /// Its sender has less room than it had announced.
     is_revoked: bool,
+    /// Its client has gone during CLIENT PAUSE.
+    is_withdrawn: bool,
 }
 
 impl ForwardedCommand {
@@ -84,6 +90,7 @@ impl InboundNodeSession {
             head: forward.head,
             room: self.reply_room,
             is_revoked: false,
+            is_withdrawn: false,
         };
         let mut slices = Slices::new();
         forward.collect(&mut slices);
@@ -92,6 +99,16 @@ impl InboundNodeSession {
             self.reply_room = ReplyRoom::UNLIMITED;
         }
         stop
+    }
+
+    /// A worker that has given up waiting for the end of a pause must not get a job later.
+    pub(super) fn handle_withdraw(&mut self, request: u32, dispatcher: &Dispatcher<'_>) {
+        if is_pause_on(dispatcher)
+            && let Some(command) = self.deferred.find(|head| head.request == request)
+            && !command.state.is_busy()
+        {
+            command.head.is_withdrawn = may_take_data(&command.args.args());
+        }
     }
 
     // --- commands in several frames ---
@@ -189,6 +206,7 @@ impl InboundNodeSession {
             head: assembly.head,
             room: std::mem::replace(&mut self.reply_room, ReplyRoom::UNLIMITED),
             is_revoked: false,
+            is_withdrawn: false,
         };
         match assembly.refusal {
             Some(Refusal::TooLong) => put_status(
@@ -240,15 +258,19 @@ impl InboundNodeSession {
         let ranges = ranges_of(args, context.dispatcher);
         let contender =
             || Contender::Deferred(context.id, context.dispatcher.contenders.draw_ticket());
-        if (self.deferred).try_push((forwarded, state), args, ranges, now, contender) {
-            return None;
-        }
+        let is_kept = (self.deferred).try_push((forwarded, state), args, ranges, now, contender);
         if !is_pause_on(context.dispatcher) {
-            return Some(stop_for(Event::Cluster, context));
+            return (!is_kept).then(|| stop_for(Event::Cluster, context));
         }
-        // A pause may last for minutes, and the link also carries replication.
-        let error = &fulmar_protocol::CommandError::TryAgain;
-        (context.dispatcher).refuse(None, error, forwarded.form(), context.output.replies());
+        if is_kept {
+            // From now on its sender looks whether the client is still there.
+            let epoch = context.dispatcher.epoch();
+            put_status(forwarded.request, ForwardStatus::Working, epoch, context);
+        } else {
+            // A pause may last for minutes, and the link also carries replication.
+            let error = &fulmar_protocol::CommandError::TryAgain;
+            (context.dispatcher).refuse(None, error, forwarded.form(), context.output.replies());
+        }
         None
     }
 
@@ -588,6 +610,9 @@ impl InboundNodeSession {
         if let Some(epoch) = self.removal_of_sender(forwarded, context) {
             put_status(forwarded.request, ForwardStatus::Moved, epoch, context);
             return Ok(());
+        }
+        if forwarded.is_withdrawn {
+            return Err(closed_while_waiting().into());
         }
         // An earlier script of the same client may yet come to this command's keys.
         if context.output.has_delayed() && context.dispatcher.process().scripts.roaming.is_on() {

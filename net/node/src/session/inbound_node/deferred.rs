@@ -10,7 +10,7 @@ use fulmar_cluster::{Range, RangeSet, Time};
 use fulmar_commands::Route;
 use fulmar_commands::is_guard;
 use fulmar_commands::server::parse_eval;
-use fulmar_commands::table::{Merge, Scope, lookup};
+use fulmar_commands::table::{CommandSpec, Merge, Scope, lookup};
 use fulmar_protocol::node::{AS_USER, AS_WAITER};
 
 use crate::cluster::view::Owner;
@@ -135,6 +135,12 @@ impl<H> Deferred<H> {
         self.commands.push_back(command);
     }
 
+    pub(super) fn find(&mut self, is_it: impl Fn(&H) -> bool) -> Option<&mut DeferredCommand<H>> {
+        self.commands
+            .iter_mut()
+            .find(|command| is_it(&command.head))
+    }
+
     pub(super) fn take(&mut self) -> VecDeque<DeferredCommand<H>> {
         std::mem::replace(self, Self::new()).commands
     }
@@ -152,14 +158,30 @@ pub(super) fn is_held_by_pause(args: &[&[u8]], dispatcher: &Dispatcher<'_>) -> b
     let Some((_, only_writes)) = dispatcher.process().clients.paused(dispatcher.now()) else {
         return false;
     };
-    let is_write =
-        |args: &&[&[u8]]| lookup(args).is_ok_and(|spec| pauses_as_write(spec, args, dispatcher));
-    let commands = decode_transaction(args).unwrap_or_else(|| vec![args]);
+    let is_write = |spec: &CommandSpec, args: &[&[u8]]| pauses_as_write(spec, args, dispatcher);
     // After a failover, its sender must learn the new primary at once.
     let ranges = ranges_of(args, dispatcher);
     let is_own = |range| (dispatcher.view()).is_some_and(|view| view.owner(range) == Owner::Own);
-    (!only_writes || commands.iter().any(is_write))
+    (!only_writes || has_command(args, is_write))
         && (ranges.is_empty() || ranges.iter().any(is_own))
+}
+
+/// Whether the reply to a command or a transaction may be the only copy of what it removes.
+pub(super) fn may_take_data(args: &[&[u8]]) -> bool {
+    has_command(without_user(args), CommandSpec::may_take_data)
+}
+
+/// Whether a command is such, or one of a transaction.
+fn has_command(args: &[&[u8]], is_such: impl Fn(&CommandSpec, &[&[u8]]) -> bool) -> bool {
+    let commands = decode_transaction(args).unwrap_or_else(|| vec![args]);
+    (commands.iter()).any(|args| lookup(args).is_ok_and(|spec| is_such(spec, args)))
+}
+
+fn without_user<'a, 'b>(args: &'a [&'b [u8]]) -> &'a [&'b [u8]] {
+    match args {
+        [AS_USER, _, args @ ..] if !args.is_empty() => args,
+        _ => args,
+    }
 }
 
 /// The ranges in which a command or a transaction must keep its place.
@@ -167,8 +189,7 @@ pub(super) fn ranges_of(args: &[&[u8]], dispatcher: &Dispatcher<'_>) -> RangeSet
     let args = match args {
         // Its client has nothing else on its way, and the commands before it may be waiting for it.
         [AS_WAITER, ..] => return RangeSet::EMPTY,
-        [AS_USER, _, args @ ..] if !args.is_empty() => args,
-        _ => args,
+        _ => without_user(args),
     };
     let mut ranges = RangeSet::EMPTY;
     match decode_transaction(args) {
