@@ -51,15 +51,16 @@ def a_worker_that_has_gone_takes_no_job(context):
             operator.ok("RPUSH", "jobs", "first", "second")
             operator.ok("CLIENT", "PAUSE", 60_000, "WRITE")
             pop, script = encode("LPOP", "jobs"), encode("EVAL", "return redis.call('LPOP', KEYS[1])", 1, "jobs")
+            requests = [encode("BLPOP", "jobs", 0), pop, pop + encode("QUIT"), pop * 3_000, script, encode("RPUSH", "jobs", "pushed") + pop * 300]
+            for queue in pop, encode("PING") + pop, encode("LRANGE", "jobs", 0, 0) + encode("LTRIM", "jobs", 1, -1):
+                requests.append(encode("MULTI") + queue + encode("EXEC"))
             for node in primary, other:
-                for request in encode("BLPOP", "jobs", 0), pop, pop * 3, script, encode("RPUSH", "jobs", "pushed") + pop * 300:
+                for request in requests:
                     with node.connect() as worker:
                         worker.send(request)
-                        require(is_silent(worker), "a write has a reply")
-                with node.connect() as worker:
-                    worker.ok("MULTI")
-                    worker.send(pop + encode("EXEC"))
-                    time.sleep(0.2)
+                        # Unread replies would make its close a reset.
+                        while not is_silent(worker):
+                            require(worker.reply() in (b"OK", b"QUEUED"), "a write has a reply")
             patient.send(encode("BLPOP", "jobs", 0))
             time.sleep(0.5)
             operator.ok("CLIENT", "UNPAUSE")

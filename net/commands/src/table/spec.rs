@@ -140,6 +140,11 @@ impl CommandSpec {
         }
     }
 
+    /// The same for any command.
+    pub fn replies_with_stored(&self, args: &[&[u8]]) -> bool {
+        self.is_on_data() && self.returns_data(args)
+    }
+
     /// Whether it is a write whose reply may be the only copy of what it has removed or replaced.
     #[inline]
     pub fn may_take_data(&self, args: &[&[u8]]) -> bool {

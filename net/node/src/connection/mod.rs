@@ -27,6 +27,7 @@ use crate::dispatch::Dispatcher;
 use crate::forward::forwards::Redirection;
 use crate::forward::reply_need::Pipelining;
 use crate::host::{ConnectionId, Delivery, Descriptor, Socket};
+use crate::request::Client;
 use crate::session::{Served, Session, Stop};
 use crate::shards::contenders::Contender;
 use crate::wire::output::{OUTPUT_BYTES_MAX, Output};
@@ -627,7 +628,7 @@ impl Connection {
         Some(&self.session.client()?.state)
     }
 
-    pub(crate) fn client_mut(&mut self) -> Option<&mut crate::request::Client> {
+    pub(crate) fn client_mut(&mut self) -> Option<&mut Client> {
         self.session.client_mut()
     }
 
@@ -709,13 +710,20 @@ impl Connection {
         self.abort();
     }
 
+    /// Asks the socket whether its client has gone, if no receive would report that.
+    pub(crate) fn look_for_close(&mut self) {
+        if let Some(client) = self.session.client_mut()
+            && self.receive == Receive::Idle
+        {
+            client.is_input_over |= self.socket.has_remote_closed();
+        }
+    }
+
     /// One of its commands is waiting at another node. True if its client has gone meanwhile.
     pub(crate) fn notice_gone(&mut self) -> bool {
-        let has_gone = self.has_remote_closed || self.phase == Phase::Aborted;
-        if has_gone && let Some(client) = self.session.client_mut() {
-            client.give_up_pops();
-        }
-        has_gone
+        let is_closed = self.has_remote_closed || self.phase == Phase::Aborted;
+        let gone = (self.session.client_mut()).filter(|client| is_closed || client.is_input_over);
+        gone.map(Client::give_up_pops).is_some()
     }
 
     /// Whether it must be shut down and removed.

@@ -25,6 +25,7 @@ impl<B: Backend> Core<'_, B> {
         self.expiry_pacer.check(now_ms);
         self.dispatcher.tick();
         self.tick_memory();
+        self.look_for_closed_clients();
         self.tick_waits();
         self.tick_flash();
         if self.index == 0 {
@@ -134,6 +135,19 @@ impl<B: Backend> Core<'_, B> {
             {
                 connection.abort();
                 self.settle(id);
+            }
+        }
+    }
+
+    /// A client whose commands wait for a pause may have closed its connection behind input that is not being read.
+    fn look_for_closed_clients(&mut self) {
+        if self.process.clients.paused(self.dispatcher.now()).is_some()
+            || (self.dispatcher.nodes()).is_some_and(|nodes| nodes.has_kept())
+        {
+            for id in self.connections.ids() {
+                if let Some(connection) = self.connections.get_mut(id) {
+                    connection.look_for_close();
+                }
             }
         }
     }

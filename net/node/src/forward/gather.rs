@@ -528,8 +528,11 @@ impl Gather {
             may_repeat: !self.is_queue && self.id().spec().may_repeat(&args.args()),
             args,
             has_script,
+            // This node's own part follows only if another has succeeded.
             is_one_of_several: self.has_run
-                || self.in_flight.len() + self.unsent.len() + self.held_back.len() > 1,
+                || self.ignores_failures
+                || self.in_flight.len() > 1
+                || (self.unsent.iter()).any(|piece| piece.label.owner != Owner::Own),
             changed_user,
         })
     }

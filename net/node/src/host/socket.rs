@@ -39,6 +39,11 @@ pub trait Socket: Send {
     /// `None` if the kernel does not tell.
     fn delivery(&self) -> Option<Delivery>;
 
+    /// Whether the other end has closed its sending side, even if earlier bytes are still unread.
+    fn has_remote_closed(&self) -> bool {
+        false
+    }
+
     /// The kernel breaks the connection when the other side has taken no bytes for this long.
     fn set_send_timeout(&self, _ms: u64) {}
 

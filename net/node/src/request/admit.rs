@@ -53,8 +53,12 @@ impl Client {
         if is_held && self.is_input_over {
             self.give_up_pops();
         }
+        let has = |is_such: fn(&CommandSpec, &[&[u8]]) -> bool| {
+            is_such(spec, args) || self.transaction.any_queued(is_such)
+        };
         if self.checks.has_given_up
-            && (spec.may_take_data(args) || self.transaction.any_queued(CommandSpec::may_take_data))
+            && has(|spec, _| spec.is_write())
+            && has(CommandSpec::replies_with_stored)
         {
             self.state.is_closing = true;
             return Err(closed_while_waiting().into());

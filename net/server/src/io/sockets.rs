@@ -9,6 +9,7 @@ use fulmar_node::SILENT_MS_MAX;
 use fulmar_node::host::{
     Addresses, ClientAddress, DatagramSocket, Delivery, Descriptor, ListeningSocket, Socket,
 };
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt::set_socket_linger;
 use rustix::net::{
     RecvAncillaryBuffer, RecvFlags, SendFlags, Shutdown, SocketAddrUnix, getpeername, getsockname,
@@ -61,6 +62,11 @@ impl Socket for KernelSocket {
 
     fn delivery(&self) -> Option<Delivery> {
         delivery(&self.0)
+    }
+
+    fn has_remote_closed(&self) -> bool {
+        let mut sockets = [PollFd::new(&self.0, PollFlags::RDHUP)];
+        poll(&mut sockets, Some(&Timespec::default())).is_ok_and(|count| count > 0)
     }
 
     fn set_send_timeout(&self, ms: u64) {

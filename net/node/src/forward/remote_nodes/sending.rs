@@ -155,10 +155,16 @@ impl RemoteNodes<'_> {
             && !Bug::OvertakesDetour.is_on()
     }
 
+    /// Whether other nodes have said that they keep commands waiting.
+    #[inline]
+    pub(crate) fn has_kept(&self) -> bool {
+        !self.forwards.kept.is_empty()
+    }
+
     /// Tells the nodes that keep a write waiting if its client has gone.
     #[inline]
     pub(crate) fn withdraw_kept(&mut self, mut notice_gone: impl FnMut(ConnectionId) -> bool) {
-        if self.forwards.kept.is_empty() {
+        if !self.has_kept() {
             return;
         }
         let mut kept = std::mem::take(&mut self.forwards.kept);

@@ -168,7 +168,9 @@ pub(super) fn is_held_by_pause(args: &[&[u8]], dispatcher: &Dispatcher<'_>) -> b
 
 /// Whether the reply to a command or a transaction may be the only copy of what it removes.
 pub(super) fn may_take_data(args: &[&[u8]]) -> bool {
-    has_command(without_user(args), CommandSpec::may_take_data)
+    let args = without_user(args);
+    has_command(args, |spec, _| spec.is_write())
+        && has_command(args, CommandSpec::replies_with_stored)
 }
 
 /// Whether a command is such, or one of a transaction.
