@@ -2,7 +2,6 @@
 
 import collections
 import contextlib
-import itertools
 import socket
 import ssl
 import time
@@ -170,8 +169,12 @@ def listen_to_evictions(first, links, how):
         link.recv(1_000)
 
 
-def lines_until(link, last):
-    return list(itertools.takewhile(last.__ne__, link.makefile("rb")))
+def read_until_pong(link):
+    received = bytearray()
+    while b"+PONG\r\n" not in (part := received[-6:] + link.recv(1 << 20)):
+        require(len(part) > len(received[-6:]), "a client was disconnected")
+        received[-6:] = part
+    return received[:-6] + part.partition(b"+PONG\r\n")[0]
 
 
 def evicted_count(link):
@@ -183,7 +186,7 @@ TRACK, SUBSCRIBE = ("CLIENT", "TRACKING", "ON", "BCAST"), ("SUBSCRIBE", "__keyev
 
 @check(timeout=180, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)
 def unread_messages_about_evictions_do_not_empty_the_cache(context):
-    for how, count in (TRACK, 10), (TRACK, 100), (SUBSCRIBE, 10), (SUBSCRIBE, 100):
+    for how, count in (TRACK, 10), (TRACK, 100), (SUBSCRIBE, 10), (SUBSCRIBE, 100), (SUBSCRIBE, 500):
         with crowd(context, "allkeys-lru", count) as (first, links):
             listen_to_evictions(first, links, how)
             keys_count = first.ok("DBSIZE")
@@ -199,20 +202,33 @@ def one_invalidation_stands_for_a_flood(context):
         first.ok("SET", "long", "v" * (8 << 20))
         for link in links:
             link.sendall(encode("PING"))
-            require(b"_\r\n" in lines_until(link, b"+PONG\r\n"), "a client has no invalidation of all keys")
+            require(b"_\r\n" in read_until_pong(link), "a client has no invalidation of all keys")
         require(len(first.ok("CLIENT", "LIST").splitlines()) == 201, "clients were disconnected")
 
 
 @check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar", alone=True)
 def prompt_subscribers_get_all_events_of_a_large_write(context):
-    with crowd(context, "allkeys-lru", 2) as (first, links), ThreadPoolExecutor() as pool:
+    with crowd(context, "allkeys-lru", 4) as (first, links), ThreadPoolExecutor(4) as pool:
         listen_to_evictions(first, links, SUBSCRIBE)
         before = evicted_count(first)
-        counts = [pool.submit(lambda link=link: lines_until(link, b"end\r\n").count(b"message\r\n")) for link in links]
+        counts = [pool.submit(lambda link=link: read_until_pong(link).count(b"message\r\n")) for link in links]
         first.ok("MSET", *(word for number in range(30_000) for word in (number, "v" * 200)))
         least = evicted_count(first) - before
-        first.ok("PUBLISH", SUBSCRIBE[1], "end")
-        require(min(count.result() for count in counts) > least > 20_000, f"{[count.result() for count in counts]} of {least} events")
+        for link in links:
+            link.sendall(encode("PING"))
+        require(min(count.result() for count in counts) >= least > 20_000, f"{[count.result() for count in counts]} of {least} events")
+
+
+@check(timeout=120, shards=(1,), only="fulmar", alone=True)
+def long_messages_are_bounded(context):
+    with crowd(context, "allkeys-lru", 2) as (first, (subscriber, monitor)):
+        subscriber.sendall(encode("SUBSCRIBE", "all"))
+        subscriber.recv(100)
+        first.ok("EVAL", "local text = string.rep('v', 1e6) for n = 1, 100 do redis.call('PUBLISH', 'all', text) end", 0)
+        monitor.sendall(encode("MONITOR"))
+        monitor.recv(100)
+        first.ok("DEL", *[b"\0" * 16_000] * 600)
+        require(monitor.makefile("rb").readline().endswith(b' more arguments)"\r\n'), "the line is not cut")
 
 
 @check(timeout=120, shards=(2,), only="fulmar", alone=True)

@@ -11,11 +11,14 @@
 //!   at the end of its turn, wakes that core       at the end of its turn, and before the client's next command:
 //!                                                   appends the mailbox's messages to the replies
 //! ```
+//! If memory is short, a long backlog is appended in parts, each when the last one is sent. The client's commands wait for that.
+//!
 //! When a client moves to another core, its mailbox moves with it. A mailbox is in the list at most twice, so the
 //! length of the list is limited by the number of connections. The messages that a client has not read yet
 //! are limited by the [`BufferLimit`]. Beyond it the client is disconnected, and no sender waits for it. The same happens
 //! when all mailboxes together have no [memory](super::mail_memory) left.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -32,7 +35,7 @@ use crate::wire::replies::Replies;
 use crate::wire::segment::Shared;
 
 /// What a message takes beside its text, with the overhead of its two allocations.
-const MESSAGE_OVERHEAD_BYTES: usize = size_of::<Message>() + 56;
+const MESSAGE_OVERHEAD_BYTES: usize = size_of::<Message>() + 40;
 /// A mailbox with so few bytes takes another message even if memory is short.
 const FEW_BYTES: usize = 512;
 /// A mailbox grows in blocks of so many messages. Lists that double would leave as much again in holes of the heap.
@@ -131,7 +134,7 @@ struct Contents {
 
 #[derive(Debug, Default)]
 struct Mail {
-    full_blocks: Vec<(Vec<Push>, MailCharge)>,
+    full_blocks: VecDeque<(Vec<Push>, MailCharge)>,
     block: Vec<Push>,
     /// Further messages of this kind were dropped, so its summary comes last.
     summarized: Option<&'static PushKind>,
@@ -143,10 +146,33 @@ impl Mail {
     fn add(&mut self, push: Push, memory: &Arc<MailMemory>) {
         if self.block.len() == BLOCK_PUSHES {
             let full = std::mem::replace(&mut self.block, Vec::with_capacity(BLOCK_PUSHES));
-            let charge = memory.charge(size_of_val(&*full) + size_of::<(Vec<Push>, MailCharge)>());
-            self.full_blocks.push((full, charge));
+            // Twice, since the blocks of many receivers also keep the heap's holes between them resident.
+            let charge = memory.charge(2 * size_of_val(&*full));
+            self.full_blocks.push_back((full, charge));
         }
         self.block.push(push);
+    }
+
+    /// Removes the first messages, until so many of their bytes will be copied.
+    fn split_off_first(&mut self, copied_bytes: usize) -> Self {
+        let mut first = Self::default();
+        while first.copied_bytes < copied_bytes {
+            let block = (self.full_blocks.front_mut()).map_or(&mut self.block, |(full, _)| full);
+            if block.is_empty() {
+                match self.full_blocks.pop_front() {
+                    Some(_) => continue,
+                    None => break,
+                }
+            }
+            let push = block.remove(0);
+            let (bytes, copied_bytes) = push.0.bytes();
+            first.bytes += bytes;
+            first.copied_bytes += copied_bytes;
+            first.block.push(push);
+        }
+        self.bytes -= first.bytes;
+        self.copied_bytes -= first.copied_bytes;
+        first
     }
 
     fn write_to(self, out: &mut Replies, version: RespVersion) {
@@ -187,11 +213,16 @@ impl Mailbox {
         lock(&self.contents).place.is_some()
     }
 
-    /// Appends all messages to the replies in `output`.
-    pub(crate) fn empty(&self, output: &mut Output, version: RespVersion) {
+    /// Appends its messages to the replies in `output`: all, or the first ones of about `bytes_max`.
+    pub(crate) fn deliver(&self, output: &mut Output, version: RespVersion, bytes_max: usize) {
         let mut contents = lock(&self.contents);
-        self.has_some.store(false, Ordering::Relaxed);
-        let mail = std::mem::take(&mut contents.mail);
+        output.has_mail_left = contents.mail.copied_bytes > bytes_max;
+        let mail = if output.has_mail_left {
+            contents.mail.split_off_first(bytes_max)
+        } else {
+            self.has_some.store(false, Ordering::Relaxed);
+            std::mem::take(&mut contents.mail)
+        };
         // Other senders need not wait for the copying.
         drop(contents);
         output.push(mail.copied_bytes, |out| mail.write_to(out, version));
@@ -277,9 +308,10 @@ impl Pushes {
         if has_summary && mail.summarized.is_some() {
             return;
         }
-        let room = match mail.bytes <= FEW_BYTES {
-            true => Room::Ample,
-            false => self.memory.room(),
+        let room = match push.0.rest {
+            _ if mail.bytes <= FEW_BYTES => Room::Ample,
+            Rest::Short(_) => self.memory.room(),
+            Rest::Long(_) => self.memory.room_for_long(),
         };
         let (bytes, copied_bytes) = push.0.bytes();
         mail.bytes += bytes;
@@ -340,7 +372,7 @@ impl Pushes {
 mod tests {
     use fulmar_protocol::resp::RespVersion;
 
-    use super::{Budget, Mailbox, Notice, Push, PushKind, Pushes};
+    use super::{Budget, Mailbox, Notice, Output, Push, PushKind, Pushes};
     use crate::host::ConnectionId;
 
     const HEADS: [&str; 2] = ["*1\r\n", ">1\r\n"];
@@ -357,8 +389,8 @@ mod tests {
     }
 
     fn contents(mailbox: &Mailbox, version: RespVersion) -> String {
-        let mut out = super::Output::default();
-        mailbox.empty(&mut out, version);
+        let mut out = Output::default();
+        mailbox.deliver(&mut out, version, usize::MAX);
         String::from_utf8(out.take_ready().bytes).expect("text")
     }
 
@@ -387,6 +419,31 @@ mod tests {
             "it is empty again"
         );
         assert_eq!(contents(&mailbox, RespVersion::Resp2), "*1\r\n:3\r\n");
+    }
+
+    #[test]
+    fn parts_of_any_size_add_up_to_all_messages() {
+        for bytes_max in [1, 100, 5_000] {
+            let (pushes, mailbox) = (with_free_memory(1, 1 << 30), Mailbox::default());
+            pushes.place(&mailbox, 0, ConnectionId::new(1, 0));
+            let (mut output, mut expected, mut sent) =
+                (Output::default(), String::new(), Vec::new());
+            for number in 0..3_000 {
+                if number < 2_000 {
+                    pushes.send(&mailbox, push(&pushes, &format!(":{number}\r\n")));
+                    expected += &format!("*1\r\n:{number}\r\n");
+                }
+                if number >= 1_000 || number % 500 == 499 {
+                    mailbox.deliver(&mut output, RespVersion::Resp2, bytes_max);
+                    assert!(output.bytes() < bytes_max + 11);
+                    assert_eq!(output.has_mail_left, mailbox.has_some());
+                    sent.extend(output.take_ready().bytes);
+                    assert_eq!(sent.len() + mailbox.bytes().0, expected.len());
+                }
+            }
+            assert!(String::from_utf8(sent) == Ok(expected));
+            assert_eq!(pushes.memory.bytes(), 0);
+        }
     }
 
     #[test]

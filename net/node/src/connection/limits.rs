@@ -85,44 +85,6 @@ impl Connection {
         dispatcher.memory.must_shed |= dispatcher.memory.are_buffers_large();
     }
 
-    /// Disconnects a client that has too many unread messages.
-    pub(crate) fn limit_pushes(&mut self, dispatcher: &mut Dispatcher<'_>) {
-        let Some(mailbox) = (self.session.mailbox()).filter(|_| self.phase != Phase::Aborted)
-        else {
-            return;
-        };
-        let pushes = &dispatcher.process().pushes;
-        // Long replies have other limits.
-        let unsent = self.unsent_bytes().min(self.output.pushed_bytes());
-        let (queued, to_copy) = mailbox.bytes();
-        let (unread, copied) = (unsent + queued, unsent.min(self.accounted_bytes));
-        let (hard, soft) = pushes.bytes_max();
-        let now = dispatcher.now().time;
-        self.reader.too_much_since =
-            (unread > soft).then(|| self.reader.too_much_since.unwrap_or(now));
-        let is_late = |since: Time| now.0 > since.0 + pushes.limit().soft_ms();
-        let reason = if unread > hard {
-            format!("more than {hard} (client-output-buffer-limit pubsub)")
-        } else if self.reader.too_much_since.is_some_and(is_late) {
-            format!("more than {soft} for too long (client-output-buffer-limit pubsub)")
-        } else if mailbox.is_overfull()
-            || to_copy > 0 && !dispatcher.memory.admit_messages(copied, to_copy)
-        {
-            "and memory is short".to_owned()
-        } else {
-            dispatcher.memory.must_shed |=
-                unread > OUTPUT_BYTES_MAX && dispatcher.memory.are_buffers_large();
-            return;
-        };
-        tracing::warn!(
-            client = %self.socket.address(),
-            "disconnected: the client has not read {unread} bytes of messages, {reason}"
-        );
-        // It is closed only when its last send has ended.
-        pushes.drop_messages(mailbox);
-        self.abort();
-    }
-
     /// What a client holds, if it may be disconnected for that: it makes no progress, or with `even_growing`, it gets
     /// more than it reads.
     pub(crate) fn sheddable_bytes(&self, even_growing: bool, now: Time) -> Option<usize> {

@@ -9,6 +9,7 @@ mod encrypted;
 mod late_replies;
 mod limits;
 mod long_values;
+mod pushes;
 mod refusal;
 mod short_steps;
 mod states;
@@ -274,6 +275,14 @@ impl Connection {
                 || self.output.awaits_replies()
                 || self.session.has_pending();
         }
+        if self.session.mailbox().is_some_and(|one| one.has_some())
+            && !self.take_pushes(dispatcher, pool)
+        {
+            return Served {
+                consumed: 0,
+                stop: Stop::Wait,
+            };
+        }
         dispatcher.memory.prepare_writes();
         self.output.lend(pool);
         let served = self
@@ -452,34 +461,15 @@ impl Connection {
     /// Whether it must be served at the next tick.
     #[inline]
     pub(crate) fn wants_tick(&self) -> bool {
-        self.reader.too_much_since.is_some() || self.is_slow_reader()
+        self.reader.too_much_since.is_some() || self.output.has_mail_left || self.is_slow_reader()
     }
 
     /// Checks whether a slow reader has read something since the last tick. If not, it may be sending a long
     /// pipeline before it reads anything. If the server waited for it, neither side would ever continue.
-    pub(crate) fn check_slow_reader(&mut self) {
+    pub(crate) fn check_slow_reader(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
         let has_taken = std::mem::take(&mut self.reader.has_taken);
+        self.check_backlog(has_taken, dispatcher, pool);
         self.reader.writes_first = !has_taken && self.is_slow_reader();
-    }
-
-    /// Appends messages from other connections to the output. A client that reads too few of them is
-    /// disconnected.
-    pub(crate) fn take_pushes(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
-        if self.phase != Phase::Open {
-            return;
-        }
-        self.renew_user(dispatcher);
-        if self.unsent_bytes() == 0 {
-            self.output.forget_pushed();
-        }
-        // This comes first, or one long message would be copied for any number of subscribers.
-        self.limit_pushes(dispatcher);
-        if self.phase == Phase::Open {
-            self.output.lend(pool);
-            self.session.take_pushes(&mut self.output);
-            self.output.give_back_unused(pool);
-            self.account(dispatcher);
-        }
     }
 
     pub(crate) fn is_sending(&self) -> bool {
@@ -516,6 +506,7 @@ impl Connection {
         self.phase == Phase::Finishing
             || self.moves_to.is_some()
             || !self.needs_input
+            || self.output.has_mail_left
             || self.has_output()
     }
 
@@ -648,8 +639,10 @@ impl Connection {
 
     #[inline]
     fn resume(&self, has_room: impl FnOnce() -> bool) -> Progress {
-        let has_work =
-            !self.input.is_empty() || self.session.has_pending() || self.has_remote_closed;
+        let has_work = !self.input.is_empty()
+            || self.session.has_pending()
+            || self.has_remote_closed
+            || self.output.has_mail_left;
         match has_work && has_room() && self.phase == Phase::Open {
             true => Progress::Again,
             false => Progress::Idle,

@@ -31,7 +31,6 @@ impl<B: Backend> Core<'_, B> {
 
     pub(super) fn tick_memory(&mut self) {
         self.dispatcher.memory.must_shed = true;
-        (self.process.pushes.memory).tick(self.dispatcher.now().time);
         self.balance(Balancer::tick);
         if let Some(balancer) = &self.balancer {
             self.process.learner.tick();

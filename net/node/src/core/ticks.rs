@@ -159,8 +159,7 @@ impl<B: Backend> Core<'_, B> {
                 continue;
             };
             connection.listed.as_slow_reader = false;
-            connection.check_slow_reader();
-            connection.limit_pushes(&mut self.dispatcher);
+            connection.check_slow_reader(&mut self.dispatcher, &mut self.pool);
             let progress = connection.serve(&mut self.dispatcher, &mut self.pool);
             self.follow(id, progress);
         }

@@ -31,10 +31,12 @@ const TIGHT_BYTES: usize = OVERDRAFT_BYTES_MAX / 2;
 const HOLDING_BYTES: usize = 5 << 20;
 /// With less, commands that could wait without end are refused.
 const REFUSING_BYTES: usize = 3 << 20;
-/// No client is disconnected for so few unread messages.
-const FEW_MESSAGES_BYTES: usize = 16 << 10;
-/// What the messages of slow clients leave of the overdraft. A disconnected client's memory stays resident for a moment.
-const BACKLOG_MARGIN_BYTES: usize = OVERDRAFT_BYTES_MAX / 4 * 3;
+/// While memory is tight, all clients share this much for messages that are copied without asking.
+const FEW_MESSAGES_BYTES: usize = OVERDRAFT_BYTES_MAX / 4;
+/// The least that each of them gets.
+const FEW_MESSAGES_BYTES_MIN: usize = 2 << 10;
+/// What the copies of messages leave of the overdraft, since the mailboxes use the fixed base too.
+const MESSAGES_MARGIN_BYTES: usize = OVERDRAFT_BYTES_MAX / 4 * 3;
 /// The most pages that are emptied in a turn for buffers that are filled already.
 const PAGES_PER_TURN: usize = 2;
 
@@ -68,6 +70,8 @@ pub(crate) struct Memory<'n> {
     pub(crate) must_limit_input: bool,
     /// They were, and no tick has seen it relaxed since.
     has_limited_input: bool,
+    /// Since the last tick, the messages about some evictions have taken more memory than those have freed.
+    is_eviction_futile: bool,
 }
 
 impl<'n> Memory<'n> {
@@ -89,6 +93,7 @@ impl<'n> Memory<'n> {
             holds_writers: process.flash.is_some(),
             must_limit_input: false,
             has_limited_input: false,
+            is_eviction_futile: false,
         }
     }
 
@@ -129,6 +134,7 @@ impl<'n> Memory<'n> {
             TIGHT_BYTES
         };
         self.has_limited_input &= self.is_tight();
+        self.is_eviction_futile = false;
         self.tell_budget();
     }
 
@@ -259,32 +265,27 @@ impl<'n> Memory<'n> {
         self.is_tight() && self.process.budget.excess_bytes(0) > 0
     }
 
-    /// Makes room for the messages that are about to be copied behind a client's `unsent` ones; false if it must be disconnected.
-    /// Shedding the largest client of each turn is too slow when hundreds get messages at once.
-    pub(crate) fn admit_messages(&self, unsent: usize, bytes: usize) -> bool {
-        if unsent + bytes <= FEW_MESSAGES_BYTES || bytes <= OUTPUT_BYTES_MAX && !self.is_tight() {
-            return true;
+    /// So many bytes of messages may be copied for each client without asking.
+    pub(crate) fn few_messages_bytes(&self) -> usize {
+        match self.is_tight() {
+            true => (FEW_MESSAGES_BYTES / self.process.clients.count().max(1))
+                .clamp(FEW_MESSAGES_BYTES_MIN, OUTPUT_BYTES_MAX),
+            false => OUTPUT_BYTES_MAX,
         }
+    }
+
+    /// Whether there is room for more copies of messages than that.
+    pub(crate) fn admit_messages(&mut self, bytes: usize, may_evict: bool) -> bool {
         let (budget, mail) = (&self.process.budget, &self.process.pushes.memory);
-        // A client that has kept up so far will free its memory soon. The others get less of the overdraft,
-        // and so do all while the mailboxes use the fixed base too.
-        let is_behind = unsent > FEW_MESSAGES_BYTES;
-        let wanted = bytes
-            + match is_behind {
-                true => BACKLOG_MARGIN_BYTES,
-                false => BACKLOG_MARGIN_BYTES.min(mail.bytes() / 2),
-            };
         while budget.fits_buffers(bytes) {
+            let pages_max = usize::from(may_evict && !self.is_eviction_futile) * PAGES_PER_TURN;
             let before = mail.bytes();
-            let Err(shortage) = budget.make_room_for_buffers(wanted, PAGES_PER_TURN, &mut ())
-            else {
-                return true;
-            };
-            // The messages about these evictions take more than was freed.
-            let is_futile = mail.bytes() > before + PAGES_PER_TURN * PAGE_BYTES;
-            if is_futile || shortage != Shortage::Shrinking {
-                return !(is_futile && is_behind) && budget.excess_bytes(bytes + mail.bytes()) == 0;
+            let made =
+                budget.make_room_for_buffers(bytes + MESSAGES_MARGIN_BYTES, pages_max, &mut ());
+            if pages_max == 0 || made != Err(Shortage::Shrinking) {
+                return made.is_ok();
             }
+            self.is_eviction_futile = mail.bytes() > before + pages_max * PAGE_BYTES;
         }
         false
     }

@@ -17,6 +17,9 @@ use crate::host::Clocks;
 use crate::locks::lock;
 use crate::users::secrets::hide_secrets;
 
+/// Further arguments are left out. Quoting can make a line four times as long as its command.
+const LINE_BYTES_MAX: usize = 1 << 20;
+
 /// The clients that use MONITOR.
 #[derive(Default)]
 pub(crate) struct Monitors {
@@ -67,7 +70,11 @@ impl Monitors {
         let mut line = format!("+{seconds}.{us:06} [{} {from}]", database.0);
         let mut args = argv.args.to_vec();
         hide_secrets(spec.id, &mut args);
-        for arg in args {
+        for (index, arg) in args.iter().enumerate() {
+            if line.len() >= LINE_BYTES_MAX {
+                let _ = write!(line, " \"... ({} more arguments)\"", args.len() - index);
+                break;
+            }
             line.push_str(" \"");
             quote(arg, &mut line);
             line.push('"');

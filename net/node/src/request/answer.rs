@@ -163,7 +163,7 @@ impl Client {
         let outcome = if let (true, ReplyForm::Resp(own)) = (is_last, form) {
             let mut reply = Vec::new();
             let outcome = answer_on_node(command, client, node, &mut Encoder::new(&mut reply, own));
-            self.registration.mailbox.empty(context.output, version);
+            (self.registration.mailbox).deliver(context.output, version, usize::MAX);
             context.output.writer().append(&mut reply);
             outcome
         } else {

@@ -379,34 +379,16 @@ impl Client {
 
     // --- its connection ---
 
-    /// Appends messages for it to the replies, unless one of these is incomplete.
-    #[inline(always)]
-    pub(crate) fn take_pushes(&self, output: &mut Output) {
-        if self.registration.mailbox.has_some() {
-            self.empty_mailbox(output);
-        }
+    /// Appends about `bytes_max` of the messages for it to the replies.
+    pub(crate) fn take_pushes(&self, output: &mut Output, bytes_max: usize) {
+        let before = output.pushed_bytes();
+        (self.registration.mailbox).deliver(output, self.state.version(), bytes_max);
+        self.exempt_pushes(output.pushed_bytes() - before);
     }
 
-    /// The same before its commands, unless there is no memory for them.
-    #[inline(always)]
-    pub(crate) fn admit_pushes(&self, context: &mut Context<'_, '_>) {
-        let (mailbox, dispatcher) = (&self.registration.mailbox, &*context.dispatcher);
-        if mailbox.has_some() {
-            match dispatcher.memory.admit_messages(0, mailbox.bytes().1) {
-                true => self.empty_mailbox(context.output),
-                false => dispatcher.process().pushes.drop_messages(mailbox),
-            }
-        }
-    }
-
-    #[inline(never)]
-    fn empty_mailbox(&self, output: &mut Output) {
-        let mailbox = &self.registration.mailbox;
-        if self.stage() != Some(Stage::Replying) {
-            let before = output.pushed_bytes();
-            mailbox.empty(output, self.state.version());
-            self.exempt_pushes(output.pushed_bytes() - before);
-        }
+    /// Whether it has messages that can be appended now, since no reply is incomplete.
+    pub(crate) fn has_pushes(&self) -> bool {
+        self.registration.mailbox.has_some() && self.stage() != Some(Stage::Replying)
     }
 
     /// Updates what CLIENT LIST shows of its last command and its transaction.

@@ -22,7 +22,9 @@ impl Client {
     /// A request has ended. Messages about its own writes come after its reply, and before the next one.
     pub(super) fn end_tracked(&mut self, output: &mut Output) {
         self.end_choice(self.state.last_command.map(CommandId::spec));
-        self.take_pushes(output);
+        if self.has_pushes() {
+            self.take_pushes(output, usize::MAX);
+        }
     }
 
     pub(super) fn require_room_for_foreign_keys(&self, output: &Output) -> Attempt {

@@ -202,11 +202,6 @@ impl Session {
         }
     }
 
-    /// Appends messages for its client to the replies.
-    pub(crate) fn take_pushes(&self, output: &mut Output) {
-        self.client().inspect(|client| client.take_pushes(output));
-    }
-
     /// The messages for its client that are not in the output yet.
     pub(crate) fn mailbox(&self) -> Option<&Mailbox> {
         Some(&self.registration()?.mailbox)

@@ -65,9 +65,8 @@ pub(super) fn begin_serving(client: &mut Client, context: &mut Context<'_, '_>) 
         context.output.is_held = false;
         return Some(Stop::Close);
     }
-    client.admit_pushes(context);
     let resumed = client.resume(context);
-    stop_after(resumed, client, context)
+    stop_after(resumed, client, context).or(context.output.has_mail_left.then_some(Stop::Wait))
 }
 
 /// Does what comes behind it.

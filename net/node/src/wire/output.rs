@@ -68,6 +68,8 @@ pub(crate) struct Output {
     pub(crate) avoids_batches: bool,
     /// A reply that is not sent yet may have the only copy of what its command has removed.
     pub(crate) has_removed_data: bool,
+    /// Messages have stayed in the client's mailbox. They come before the replies to its next commands.
+    pub(crate) has_mail_left: bool,
     /// Nothing is sent for now.
     pub(crate) is_held: bool,
     /// What is sent may count towards a user's rate.

@@ -1,0 +1,130 @@
+//! Moves a client's messages from its mailbox to its output, and disconnects it if it reads too few of them.
+//!
+//! ```text
+//! there is memory for the copies   all are appended
+//! the client has read the rest     a part is appended, and the next one when that is sent
+//! it is behind                     keys are evicted for the copies. If that fails, the messages stay in the mailbox,
+//!                                  and the client is disconnected once it has read nothing for a tick
+//! ```
+
+use fulmar_engine::Time;
+
+use super::{Connection, Phase};
+use crate::dispatch::Dispatcher;
+use crate::wire::output::OUTPUT_BYTES_MAX;
+use crate::wire::pool::Pool;
+
+const MEMORY_IS_SHORT: &str = "and memory is short";
+
+impl Connection {
+    /// Appends messages from other connections to the output. False if the connection is not open.
+    #[inline(never)]
+    pub(crate) fn take_pushes(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) -> bool {
+        if self.phase == Phase::Open {
+            self.renew_user(dispatcher);
+            let is_behind = self.copied_pushes_bytes() > dispatcher.memory.few_messages_bytes();
+            self.append_pushes(is_behind, dispatcher, pool);
+        }
+        self.phase == Phase::Open
+    }
+
+    /// To be called at each tick while the client is behind. `has_read`: since the last one.
+    pub(super) fn check_backlog(
+        &mut self,
+        has_read: bool,
+        dispatcher: &mut Dispatcher<'_>,
+        pool: &mut Pool,
+    ) {
+        if !self.append_pushes(true, dispatcher, pool) && !has_read {
+            self.drop_pushes(MEMORY_IS_SHORT, dispatcher);
+        }
+    }
+
+    /// False if messages are left for lack of memory.
+    fn append_pushes(
+        &mut self,
+        may_evict: bool,
+        dispatcher: &mut Dispatcher<'_>,
+        pool: &mut Pool,
+    ) -> bool {
+        if self.unsent_bytes() == 0 {
+            self.output.forget_pushed();
+        }
+        self.limit_pushes(dispatcher);
+        let Some(client) =
+            (self.session.client()).filter(|one| self.phase == Phase::Open && one.has_pushes())
+        else {
+            return true;
+        };
+        let (copied, (_, to_copy)) = (
+            self.copied_pushes_bytes(),
+            client.registration.mailbox.bytes(),
+        );
+        let few_bytes = dispatcher.memory.few_messages_bytes();
+        let is_admitted =
+            copied + to_copy <= few_bytes || dispatcher.memory.admit_messages(to_copy, may_evict);
+        let bytes_max = match is_admitted {
+            true => usize::MAX,
+            false if copied == 0 => few_bytes,
+            false => 0,
+        };
+        self.output.lend(pool);
+        client.take_pushes(&mut self.output, bytes_max);
+        self.output.give_back_unused(pool);
+        self.account(dispatcher);
+        bytes_max > 0 || !self.output.has_mail_left
+    }
+
+    /// The unsent bytes of messages in the output. Long replies have other limits.
+    fn unsent_pushes_bytes(&self) -> usize {
+        self.unsent_bytes().min(self.output.pushed_bytes())
+    }
+
+    /// The same without long messages, which their receivers share.
+    fn copied_pushes_bytes(&self) -> usize {
+        self.unsent_pushes_bytes().min(self.accounted_bytes)
+    }
+
+    fn unread_pushes_bytes(&self) -> usize {
+        self.unsent_pushes_bytes() + self.session.mailbox().map_or(0, |one| one.bytes().0)
+    }
+
+    /// Disconnects a client that has too many unread messages.
+    fn limit_pushes(&mut self, dispatcher: &mut Dispatcher<'_>) {
+        let Some(mailbox) = self.session.mailbox() else {
+            return;
+        };
+        let (pushes, now) = (&dispatcher.process().pushes, dispatcher.now().time);
+        let (unread, (hard, soft)) = (self.unread_pushes_bytes(), pushes.bytes_max());
+        self.reader.too_much_since =
+            (unread > soft).then(|| self.reader.too_much_since.unwrap_or(now));
+        let is_late = |since: Time| now.0 > since.0 + pushes.limit().soft_ms();
+        let reason = if unread > hard {
+            format!("more than {hard} (client-output-buffer-limit pubsub)")
+        } else if self.reader.too_much_since.is_some_and(is_late) {
+            format!("more than {soft} for too long (client-output-buffer-limit pubsub)")
+        } else if mailbox.is_overfull() {
+            MEMORY_IS_SHORT.to_owned()
+        } else {
+            dispatcher.memory.must_shed |=
+                unread > OUTPUT_BYTES_MAX && dispatcher.memory.are_buffers_large();
+            return;
+        };
+        self.drop_pushes(&reason, dispatcher);
+    }
+
+    fn drop_pushes(&mut self, reason: &str, dispatcher: &Dispatcher<'_>) {
+        let Some(mailbox) = (self.session.mailbox()).filter(|_| self.phase != Phase::Aborted)
+        else {
+            return;
+        };
+        tracing::warn!(
+            client = %self.socket.address(),
+            "disconnected: the client has not read {} bytes of messages, {reason}",
+            self.unread_pushes_bytes()
+        );
+        // It is closed only when its last send has ended.
+        dispatcher.process().pushes.drop_messages(mailbox);
+        self.abort();
+    }
+}
