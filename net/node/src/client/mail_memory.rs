@@ -12,8 +12,8 @@ use fulmar_shard::Budget;
 /// With this much beyond the limit, summaries replace further messages.
 const SUMMARY_BYTES: usize = 2 << 20;
 /// With this much for each shard, clients are disconnected.
-const BASE_BYTES_PER_SHARD: usize = 7 << 20;
-const BASE_BYTES_MAX: usize = 28 << 20;
+const BASE_BYTES_PER_SHARD: usize = 6 << 20;
+const BASE_BYTES_MAX: usize = 24 << 20;
 
 /// How much room there is for more messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
