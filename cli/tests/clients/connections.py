@@ -157,6 +157,21 @@ def timeout_spares_slow_readers(context):
 
 
 @check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")
+def timeout_spares_a_reader_of_the_sockets_buffer(context):
+    """The server can send nothing for longer than the timeout, since that buffer holds megabytes."""
+    with context.serve(timeout=1) as server, Connection(server.port) as slow, Connection(server.port) as stalled:
+        slow.ok("SET", "big", b"x" * (20 << 20))
+        for link in slow, stalled:
+            link.send(encode("GET", "big"))
+        for _ in range(50):
+            slow.socket.recv(1 << 15)
+            time.sleep(0.08)
+        with Connection(server.port) as link:
+            count = link.ok("CLIENT", "LIST").count(b"cmd=get")
+            require(count == 1, f"{count} readers are left, not only the slow one")
+
+
+@check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")
 def timeout_closes_idle_http(context):
     """But neither a client that keeps asking, nor one that waits for a guarded value."""
     with context.serve(timeout=1) as server, Connection(server.port) as link:

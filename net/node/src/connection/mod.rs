@@ -651,11 +651,13 @@ impl Connection {
 
     // --- the end ---
 
-    /// The last time that the client sent or read something, if the idle timeout applies to it.
-    pub(crate) fn last_active(&self) -> Option<Time> {
-        self.session
-            .last_active()
-            .filter(|_| !self.output.awaits_replies() && !self.session.is_gathering())
+    /// Whether the idle timeout applies to the client, and it has neither sent nor read anything for this long.
+    pub(crate) fn is_idle_for(&self, ms: u64, now: Time) -> bool {
+        self.session.last_active().is_some_and(|time| now.0.saturating_sub(time.0) > ms)
+            && !self.output.awaits_replies()
+            && !self.session.is_gathering()
+            // A send makes no progress while a slow reader empties the socket's buffer.
+            && (!self.is_sending() || self.socket.ms_since_sent().is_none_or(|idle_ms| idle_ms > ms))
     }
 
     /// Whether the client has not authenticated itself for this long.

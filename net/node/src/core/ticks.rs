@@ -129,9 +129,7 @@ impl<B: Backend> Core<'_, B> {
                 && !connection.listed.as_held
                 && (connection.is_handshake_late(&self.dispatcher)
                     || connection.is_unproven_for(UNPROVEN_MS_MAX, now)
-                    || connection
-                        .last_active()
-                        .is_some_and(|time| now.0.saturating_sub(time.0) > timeout_ms))
+                    || connection.is_idle_for(timeout_ms, now))
             {
                 connection.abort();
                 self.settle(id);

@@ -39,6 +39,11 @@ pub trait Socket: Send {
     /// `None` if the kernel does not tell.
     fn delivery(&self) -> Option<Delivery>;
 
+    /// How long ago the kernel has last sent data, if it tells.
+    fn ms_since_sent(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether the other end has closed its sending side, even if earlier bytes are still unread.
     fn has_remote_closed(&self) -> bool {
         false

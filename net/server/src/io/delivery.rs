@@ -12,7 +12,9 @@ struct TcpInfo {
     segment_bytes: u32,
     _received_segment_bytes: u32,
     unacknowledged_segments: u32,
-    _between: [u32; 19],
+    _losses: [u32; 4],
+    ms_since_sent: u32,
+    _between: [u32; 14],
     _rates: [u64; 2],
     acknowledged_bytes: u64,
     _counts: [u32; 4],
@@ -23,6 +25,18 @@ struct TcpInfo {
 }
 
 pub(crate) fn delivery(socket: &impl AsFd) -> Option<Delivery> {
+    tcp_info(socket).map(|info| Delivery {
+        acknowledged_bytes: info.acknowledged_bytes,
+        is_in_flight: info.unacknowledged_segments > 0,
+        is_receiver_full: info.unsent_bytes > 0 && info.window_bytes < info.segment_bytes,
+    })
+}
+
+pub(crate) fn ms_since_sent(socket: &impl AsFd) -> Option<u64> {
+    tcp_info(socket).map(|info| info.ms_since_sent.into())
+}
+
+fn tcp_info(socket: &impl AsFd) -> Option<TcpInfo> {
     let mut info = TcpInfo::default();
     let pointer: *mut TcpInfo = &raw mut info;
     let mut length = libc::socklen_t::try_from(size_of::<TcpInfo>()).expect("few bytes");
@@ -32,9 +46,5 @@ pub(crate) fn delivery(socket: &impl AsFd) -> Option<Delivery> {
     // values for the fields, since all of them are numbers.
     let result =
         unsafe { libc::getsockopt(socket, level, option, pointer.cast(), &raw mut length) };
-    (result == 0).then_some(Delivery {
-        acknowledged_bytes: info.acknowledged_bytes,
-        is_in_flight: info.unacknowledged_segments > 0,
-        is_receiver_full: info.unsent_bytes > 0 && info.window_bytes < info.segment_bytes,
-    })
+    (result == 0).then_some(info)
 }

@@ -17,7 +17,7 @@ use rustix::net::{
 };
 use socket2::SockRef;
 
-use super::delivery::delivery;
+use super::delivery::{delivery, ms_since_sent};
 use super::listener;
 use super::resend::resend_early;
 use crate::system::System;
@@ -62,6 +62,10 @@ impl Socket for KernelSocket {
 
     fn delivery(&self) -> Option<Delivery> {
         delivery(&self.0)
+    }
+
+    fn ms_since_sent(&self) -> Option<u64> {
+        ms_since_sent(&self.0)
     }
 
     fn has_remote_closed(&self) -> bool {
