@@ -51,7 +51,8 @@ def a_worker_that_has_gone_takes_no_job(context):
             operator.ok("RPUSH", "jobs", "first", "second")
             operator.ok("CLIENT", "PAUSE", 60_000, "WRITE")
             pop, script = encode("LPOP", "jobs"), encode("EVAL", "return redis.call('LPOP', KEYS[1])", 1, "jobs")
-            requests = [encode("BLPOP", "jobs", 0), pop, pop + encode("QUIT"), pop * 3_000, script, encode("RPUSH", "jobs", "pushed") + pop * 300]
+            push = encode("RPUSH", "jobs", "pushed")
+            requests = [encode("BLPOP", "jobs", 0), pop, pop + encode("QUIT"), pop * 3_000, script, push + pop * 300, pop + push]
             for queue in pop, encode("PING") + pop, encode("LRANGE", "jobs", 0, 0) + encode("LTRIM", "jobs", 1, -1):
                 requests.append(encode("MULTI") + queue + encode("EXEC"))
             for node in primary, other:
@@ -66,7 +67,20 @@ def a_worker_that_has_gone_takes_no_job(context):
             operator.ok("CLIENT", "UNPAUSE")
             equal(patient.reply(), [b"jobs", b"first"], "the job of the worker that has stayed")
             time.sleep(0.2)
-            equal(operator.ok("LRANGE", "jobs", 0, -1), [b"second", b"pushed", b"pushed"], "the other jobs")
+            equal(operator.ok("LRANGE", "jobs", 0, -1), [b"second"] + [b"pushed"] * 4, "the other jobs")
+
+
+@check(timeout=60, **ONCE)
+def a_stopping_node_does_not_take_its_workers_for_gone(context):
+    with Cluster(context, 3, layout="whole") as cluster:
+        primary, other = primary_and_other(cluster)
+        with primary.connect() as operator, other.connect() as worker:
+            operator.ok("RPUSH", "jobs", "first")
+            operator.ok("CLIENT", "PAUSE", 1_500, "WRITE")
+            worker.send(encode("LPOP", "jobs"))
+            require(is_silent(worker), "a pop has a reply")
+            other.terminate()
+            equal(worker.reply(), b"first", "the job")
 
 
 @check(timeout=60, **ONCE)

@@ -113,7 +113,9 @@ impl Connection {
         let mut plaintext = pool.take();
         let was_open = stream.is_open();
         let taken = stream.receive(received, &mut plaintext);
-        self.has_remote_closed |= stream.has_remote_closed();
+        if stream.has_remote_closed() {
+            self.note_remote_closed();
+        }
         if let Err(error) = taken {
             let reason = match error {
                 Error::InvalidMessage(InvalidMessage::InvalidContentType) => {

@@ -705,19 +705,28 @@ impl Connection {
         self.abort();
     }
 
+    /// The other end has closed its sending side, and all its bytes have been received.
+    pub(crate) fn note_remote_closed(&mut self) {
+        self.has_remote_closed = true;
+        if let Some(client) = self.session.client_mut() {
+            client.has_closed = true;
+        }
+    }
+
     /// Asks the socket whether its client has gone, if no receive would report that.
     pub(crate) fn look_for_close(&mut self) {
         if let Some(client) = self.session.client_mut()
             && self.receive == Receive::Idle
+            && self.socket.has_remote_closed()
         {
-            client.is_input_over |= self.socket.has_remote_closed();
+            (client.has_closed, client.is_input_over) = (true, true);
         }
     }
 
     /// One of its commands is waiting at another node. True if its client has gone meanwhile.
     pub(crate) fn notice_gone(&mut self) -> bool {
-        let is_closed = self.has_remote_closed || self.phase == Phase::Aborted;
-        let gone = (self.session.client_mut()).filter(|client| is_closed || client.is_input_over);
+        let is_aborted = self.phase == Phase::Aborted;
+        let gone = (self.session.client_mut()).filter(|client| is_aborted || client.has_closed);
         gone.map(Client::give_up_pops).is_some()
     }
 

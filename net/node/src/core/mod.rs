@@ -465,7 +465,7 @@ impl<'n, B: Backend> Core<'n, B> {
             }
             failure::CANCELLED => self.settle(id),
             0 => {
-                connection.has_remote_closed = true;
+                connection.note_remote_closed();
                 let progress = connection.serve(&mut self.dispatcher, &mut self.pool);
                 self.follow(id, progress);
             }

@@ -50,7 +50,7 @@ impl Client {
             return Err(CommandError::DatabaseClosed.into());
         }
         let is_held = self.checks.is_paused && self.is_held_up(spec, args, context.dispatcher);
-        if is_held && self.is_input_over {
+        if is_held && self.has_closed {
             self.give_up_pops();
         }
         let has = |is_such: fn(&CommandSpec, &[&[u8]]) -> bool| {
@@ -60,7 +60,6 @@ impl Client {
             && has(|spec, _| spec.is_write())
             && has(CommandSpec::replies_with_stored)
         {
-            self.state.is_closing = true;
             return Err(closed_while_waiting().into());
         }
         match is_held {

@@ -132,6 +132,8 @@ pub(crate) struct Client {
     pub(crate) pipelining: Pipelining,
     pub(crate) reply_window: ReplyWindow,
     /// It has closed its sending side.
+    pub(crate) has_closed: bool,
+    /// It has done so, or the node is stopping.
     pub(crate) is_input_over: bool,
 }
 
@@ -214,6 +216,7 @@ impl Client {
             is_last_command: false,
             pipelining: Pipelining::No,
             reply_window: ReplyWindow::default(),
+            has_closed: false,
             is_input_over: false,
         }
     }
