@@ -171,6 +171,16 @@ def timeout_spares_a_reader_of_the_sockets_buffer(context):
             require(count == 1, f"{count} readers are left, not only the slow one")
 
 
+@check(timeout=30, shards=(1,), dispatch=("borrow",))
+def a_subscriber_that_is_behind_is_still_served(context):
+    with context.serve() as server, Connection(server.port) as link, Connection(server.port) as behind:
+        behind.ok("SUBSCRIBE", "all")
+        for _ in range(750):
+            link.ok("PUBLISH", "all", b"x" * 10_000)
+        behind.send(encode("UNSUBSCRIBE"))
+        wait_until(lambda: link.ok("PUBSUB", "NUMSUB", "all")[1] == 0, 3, "its command is executed")
+
+
 @check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")
 def timeout_closes_idle_http(context):
     """But neither a client that keeps asking, nor one that waits for a guarded value."""

@@ -219,6 +219,22 @@ def prompt_subscribers_get_all_events_of_a_large_write(context):
         require(min(count.result() for count in counts) >= least > 20_000, f"{[count.result() for count in counts]} of {least} events")
 
 
+@check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar", alone=True)
+def a_slow_subscriber_gets_all_messages_before_its_pong(context):
+    texts = [f"{number:01000}" for number in range(9_000)]
+    with crowd(context, "noeviction", 1) as (first, (link,)):
+        link.sendall(encode("SUBSCRIBE", "all"))
+        link.recv(100)
+        send_all(first, (("PUBLISH", "all", text) for text in texts))
+        link.sendall(encode("PING"))
+        time.sleep(0.4)
+        expected, reader = b"".join(encode("message", "all", text) for text in texts) + encode("pong", ""), link.makefile("rb")
+        for start in range(0, len(expected), 1 << 15):
+            part = expected[start:start + (1 << 15)]
+            require(reader.read(len(part)) == part, f"the messages differ after {start} bytes")
+            time.sleep(0.01)
+
+
 @check(timeout=120, shards=(1,), only="fulmar", alone=True)
 def long_messages_are_bounded(context):
     with crowd(context, "allkeys-lru", 2) as (first, (subscriber, monitor)):

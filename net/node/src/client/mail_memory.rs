@@ -63,9 +63,14 @@ impl MailMemory {
         }
     }
 
+    /// Whether the messages that wait take a part of the fixed base that others may need.
+    pub(crate) fn is_short(&self) -> bool {
+        self.room() != Room::Ample
+    }
+
     /// The room for a long one, which the budget counts among the buffers already.
     pub(super) fn room_for_long(&self) -> Room {
-        match self.budget.fits_buffers(0) && self.budget.excess_bytes(0) == 0 {
+        match self.budget.fits_buffers(0) && self.budget.excess_bytes(self.bytes()) == 0 {
             true => self.room(),
             false => Room::None,
         }

@@ -319,7 +319,7 @@ impl Pushes {
         match room {
             Room::Short | Room::None if has_summary => mail.summarized = Some(push.0.kind),
             Room::Ample | Room::Short if mail.bytes <= self.bytes_max().0 => {
-                mail.add(push, &self.memory)
+                mail.add(push, &self.memory);
             }
             _ => return self.overflow(mailbox, &mut contents),
         }

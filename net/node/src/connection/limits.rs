@@ -13,7 +13,7 @@ const USUAL_OUTPUT_BYTES: usize = 4 * OUTPUT_BYTES_MAX;
 /// A client that sends nothing more has at least this long to begin reading.
 const UNREAD_MS: u64 = 200;
 /// A client that has neither sent nor read anything for this long makes no progress.
-const STALLED_MS: u64 = 1_000;
+pub(super) const STALLED_MS: u64 = 1_000;
 /// The same with NO-EVICT, so that those who have stopped a little later go first.
 const SPARED_STALLED_MS: u64 = 3_000;
 /// The same for a client whose unread reply may have the only copy of what it has removed.

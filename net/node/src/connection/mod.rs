@@ -37,6 +37,8 @@ use crate::wire::replies::Replies;
 
 /// Receiving stops at this much unparsed input, unless a frame of another node is longer.
 const INPUT_BYTES_MAX: usize = 64 * 1_024;
+/// So much input is a few short commands, such as PING or UNSUBSCRIBE.
+const PROBE_BYTES_MAX: usize = 512;
 /// The time in which the input that waited in the socket arrives.
 const CATCH_UP_MS: u64 = 100;
 
@@ -434,7 +436,8 @@ impl Connection {
     }
 
     fn is_full(&self) -> bool {
-        let is_long = self.unsent_bytes() >= OUTPUT_BYTES_MAX + self.more_bytes();
+        let is_long = (self.unsent_bytes().checked_sub(OUTPUT_BYTES_MAX))
+            .is_some_and(|beyond| beyond >= self.more_bytes());
         (is_long && self.answers_input() || self.output.is_delayed()) && !self.output.is_held
     }
 
@@ -445,12 +448,12 @@ impl Connection {
 
     /// For a client that sends first, commands are kept unexecuted while they are shorter than their replies
     /// would be, and executed otherwise. So the memory for it is at most twice the minimum.
+    /// A few commands don't wait for unread messages either: a subscriber that stays behind would never get its PONG.
     fn more_bytes(&self) -> usize {
-        if self.reader.writes_first {
-            self.unparsed_bytes()
-        } else {
-            0
-        }
+        let unparsed = self.unparsed_bytes();
+        let is_probe = (1..=PROBE_BYTES_MAX).contains(&unparsed);
+        usize::from(self.reader.writes_first) * unparsed
+            + usize::from(is_probe) * self.output.pushed_bytes()
     }
 
     /// Whether a client has so many unread replies that its commands have to wait.
@@ -468,8 +471,23 @@ impl Connection {
     /// pipeline before it reads anything. If the server waited for it, neither side would ever continue.
     pub(crate) fn check_slow_reader(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
         let has_taken = std::mem::take(&mut self.reader.has_taken);
-        self.check_backlog(has_taken, dispatcher, pool);
+        if has_taken {
+            self.reader.taken_at = dispatcher.now().time;
+        }
+        self.check_backlog(dispatcher, pool);
         self.reader.writes_first = !has_taken && self.is_slow_reader();
+    }
+
+    /// Whether a slow reader has stopped for this long.
+    fn has_not_read_for(&self, ms: u64, now: Time) -> bool {
+        now.0 >= self.reader.taken_at.0 + ms && self.has_kernel_not_sent_for(ms)
+    }
+
+    /// A send makes no progress while a slow reader empties the socket's buffer, but the kernel does.
+    fn has_kernel_not_sent_for(&self, ms: u64) -> bool {
+        self.socket
+            .ms_since_sent()
+            .is_none_or(|idle_ms| idle_ms > ms)
     }
 
     pub(crate) fn is_sending(&self) -> bool {
@@ -653,11 +671,12 @@ impl Connection {
 
     /// Whether the idle timeout applies to the client, and it has neither sent nor read anything for this long.
     pub(crate) fn is_idle_for(&self, ms: u64, now: Time) -> bool {
-        self.session.last_active().is_some_and(|time| now.0.saturating_sub(time.0) > ms)
+        self.session
+            .last_active()
+            .is_some_and(|time| now.0.saturating_sub(time.0) > ms)
             && !self.output.awaits_replies()
             && !self.session.is_gathering()
-            // A send makes no progress while a slow reader empties the socket's buffer.
-            && (!self.is_sending() || self.socket.ms_since_sent().is_none_or(|idle_ms| idle_ms > ms))
+            && (!self.is_sending() || self.has_kernel_not_sent_for(ms))
     }
 
     /// Whether the client has not authenticated itself for this long.

@@ -4,11 +4,12 @@
 //! there is memory for the copies   all are appended
 //! the client has read the rest     a part is appended, and the next one when that is sent
 //! it is behind                     keys are evicted for the copies. If that fails, the messages stay in the mailbox,
-//!                                  and the client is disconnected once it has read nothing for a tick
+//!                                  and the client is disconnected if it stalls while mailboxes are short of memory
 //! ```
 
 use fulmar_engine::Time;
 
+use super::limits::STALLED_MS;
 use super::{Connection, Phase};
 use crate::dispatch::Dispatcher;
 use crate::wire::output::OUTPUT_BYTES_MAX;
@@ -28,14 +29,12 @@ impl Connection {
         self.phase == Phase::Open
     }
 
-    /// To be called at each tick while the client is behind. `has_read`: since the last one.
-    pub(super) fn check_backlog(
-        &mut self,
-        has_read: bool,
-        dispatcher: &mut Dispatcher<'_>,
-        pool: &mut Pool,
-    ) {
-        if !self.append_pushes(true, dispatcher, pool) && !has_read {
+    /// To be called at each tick while the client is behind.
+    pub(super) fn check_backlog(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
+        if !self.append_pushes(true, dispatcher, pool)
+            && dispatcher.process().pushes.memory.is_short()
+            && self.has_not_read_for(STALLED_MS, dispatcher.now().time)
+        {
             self.drop_pushes(MEMORY_IS_SHORT, dispatcher);
         }
     }

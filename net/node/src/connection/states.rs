@@ -35,6 +35,8 @@ pub(super) struct Sending {
 pub(super) struct Reader {
     /// The client has read some replies since the last tick.
     pub(super) has_taken: bool,
+    /// The last tick at which it was behind and had done so.
+    pub(super) taken_at: Time,
     /// The client sends commands and reads no replies. It may do so once it has sent all, so its input is still accepted.
     pub(super) writes_first: bool,
     /// Since when the client has left more messages unread than the soft limit allows.

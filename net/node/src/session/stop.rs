@@ -66,7 +66,8 @@ pub(super) fn begin_serving(client: &mut Client, context: &mut Context<'_, '_>) 
         return Some(Stop::Close);
     }
     let resumed = client.resume(context);
-    stop_after(resumed, client, context).or(context.output.has_mail_left.then_some(Stop::Wait))
+    stop_after(resumed, client, context)
+        .or_else(|| context.output.has_mail_left.then_some(Stop::Wait))
 }
 
 /// Does what comes behind it.

@@ -100,8 +100,8 @@ impl Output {
 
     /// Appends messages that are not replies, and of which `bytes` are copied.
     pub(crate) fn push(&mut self, bytes: usize, write: impl FnOnce(&mut Replies)) {
-        let length = self.ready.bytes.len();
-        if length >= CHUNK_BYTES_MIN && length + bytes > self.ready.bytes.capacity() {
+        let (length, capacity) = (self.ready.bytes.len(), self.ready.bytes.capacity());
+        if length >= CHUNK_BYTES_MIN && length + bytes > capacity.min(CHUNK_BYTES_MAX) {
             let next = Vec::with_capacity(self.bytes().min(CHUNK_BYTES_MAX).max(bytes)).into();
             let chunk = std::mem::replace(&mut self.ready, next);
             self.chunks_bytes += chunk.len();
@@ -424,7 +424,7 @@ mod tests {
         for number in 0..100_000 {
             let message = format!("message {number}");
             output.push(message.len(), |out| {
-                out.bytes.extend_from_slice(message.as_bytes())
+                out.bytes.extend_from_slice(message.as_bytes());
             });
             write(&mut output, "reply");
             expected.extend(message.bytes().chain(*b"reply"));
@@ -433,7 +433,9 @@ mod tests {
         while !output.is_empty() {
             assert_eq!(output.bytes(), expected.len() - sent.len());
             let chunk = output.take_ready().bytes;
-            assert!(chunk.capacity() <= CHUNK_BYTES_MAX);
+            // A reply behind the last message may double a chunk, but only once.
+            assert!(chunk.len() <= CHUNK_BYTES_MAX + "reply".len());
+            assert!(chunk.capacity() <= 2 * CHUNK_BYTES_MAX);
             sent.extend(chunk);
         }
         assert!(sent == expected);
