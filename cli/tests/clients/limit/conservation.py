@@ -1,6 +1,7 @@
 """With memory full, what went in equals what came out plus what is left."""
 
 import collections
+import contextlib
 import itertools
 import os
 import time
@@ -202,6 +203,44 @@ def a_full_server_is_drained(context):
             ids = [entry[0] for entry in batch[0][1]]
             require(link.ok("XACK", "jobs", "g", *ids) == link.ok("XDEL", "jobs", *ids) == len(ids), "a batch")
         require(link.ok("XLEN", "jobs") == 0, "jobs are left")
+
+
+@check(timeout=60, **ONCE)
+def a_refused_command_has_changed_nothing(context):
+    """These commands may use the reserve, which ends in the middle of one of them."""
+    keys, numbers = range(300), range(1, 2_001)
+    fields = ("FIELDS", len(numbers), *numbers)
+    with contextlib.ExitStack() as stack:
+        def full(*commands):
+            server = stack.enter_context(context.serve(max_memory="12MiB", eviction="noeviction", compression="off"))
+            link = stack.enter_context(Connection(server.port))
+            for key in keys:
+                pipeline(link, [(name, key, *rest) for name, *rest in commands])
+                link.call("XGROUP", "CREATE", key, "g", 0)
+            pipeline(link, [("SET", f"pad:{number}", "p" * 1_000) for number in range(12_000)])
+            return link
+
+        link, refused_count = full(("HSET", *(word for number in numbers for word in (number, "v")))), 0
+        for key in keys:
+            is_refused = has_error(link.call("HEXPIRE", key, 900, *fields))
+            refused_count += is_refused
+            count = sum(seconds > 0 for seconds in link.ok("HTTL", key, *fields))
+            require(count == (0 if is_refused else link.ok("HLEN", key)), f"{count} fields have a TTL")
+        require(0 < refused_count < len(keys), f"{refused_count} are refused")
+        require(not has_error(link.call("HEXPIRE", 0, 999, *fields)), "TTLs can't be renewed")
+
+        keys, numbers = range(600), range(1, 101)
+        link, refused_count = full(*(("XADD", number, "f", "v") for number in numbers)), 0
+        for key in keys:
+            reply = link.call("XCLAIM", key, "g", "first", 0, *numbers, "FORCE", "JUSTID")
+            refused_count += has_error(reply) or len(reply) < len(numbers)
+            require(link.ok("XPENDING", key, "g")[0] == (0 if has_error(reply) else len(reply)), "entries are claimed unseen")
+        require(refused_count > 0, "all are claimed")
+        for key in keys:
+            reply = link.call("XAUTOCLAIM", key, "g", "second", 0, 0, "JUSTID")
+            owned = [entry[0] for entry in link.ok("XPENDING", key, "g", "-", "+", 100, "second")]
+            left = [entry[0] for entry in link.ok("XPENDING", key, "g", "-", "+", 1, "first")]
+            require(not owned if has_error(reply) else reply[:2] == [(left or [b"0-0"])[0], owned], f"{reply}, but it owns {owned}")
 
 
 @check(timeout=60, **{**ONCE, "shards": (4,)})

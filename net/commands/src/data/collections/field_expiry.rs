@@ -11,6 +11,9 @@ use crate::data::expiry::{ExpireCondition, NO_DEADLINE, NO_KEY as NO_FIELD};
 /// Redis's limit.
 const UNIX_MS_MAX: i64 = (1 << 46) - 1;
 
+/// A longer field is kept outside its leaf, and stays there when it gets a deadline.
+const FIELD_BYTES_MAX: usize = 256;
+
 /// What HEXPIRE has done with a field.
 const KEPT: i64 = 0;
 const CHANGED: i64 = 1;
@@ -169,9 +172,22 @@ fn edit_fields(
     fate: Fate,
     mut act: impl FnMut(&mut CollectionEdit<'_, '_>, &[u8]) -> Replied,
 ) -> Replied {
-    let grows = matches!(fate, Fate::Until(at) if at.is_set()) && names.len() > 1;
-    let _claim = claim_beyond(call, if grows { 0 } else { usize::MAX })?;
-    let mut entry = call.keys.entry(call.args[1]);
+    let key = call.args[1];
+    let may_grow = matches!(fate, Fate::Until(at) if at.is_set()) && names.len() > 1;
+    let _claim =
+        call.keys
+            .claim_to_rewrite(key, |keys| match keys.entry(key).peek_collection(Hash) {
+                // Only a field's first deadline takes memory.
+                Ok(Some(hash)) if may_grow => (names.iter().filter_map(|name| hash.get(name)))
+                    .filter(|field| !field.deadline.is_set())
+                    .map(|field| {
+                        (field.name.len() + field.value.len()).min(FIELD_BYTES_MAX)
+                            + size_of::<FieldDeadline>()
+                    })
+                    .sum(),
+                _ => 0,
+            })?;
+    let mut entry = call.keys.entry(key);
     entry.expire_fields(names.iter().copied())?;
     entry.edit_collection(Hash, fate.event(), |edit| {
         names.iter().try_for_each(|name| act(edit, name))

@@ -192,55 +192,69 @@ impl<'a> Claim<'a> {
         })
     }
 
-    /// Makes room for a reply with these entries, and claims them. Returns those that were due. A deleted one is no longer pending.
+    /// Makes room for a reply with these entries, and claims them. A deleted one is no longer pending. Returns those that were due,
+    /// and how many were dealt with: fewer than all if memory has run out, since the consumer must learn what it has got.
     fn apply(
         &self,
         call: &mut Call<'_>,
         (entries, bytes): (&[Located], usize),
-    ) -> Parsed<Vec<Located>> {
+    ) -> Parsed<(Vec<Located>, usize)> {
         let (key, group) = (self.key, self.reader.0);
         call.reserve_reply(key, bytes)?;
         let (mut claimed, mut consumer, mut is_new) = (Vec::with_capacity(entries.len()), 0, false);
         let is_due = |old: Option<Pending>| {
             old.map_or(self.is_forced, |old| old.is_idle(self.idle_ms, self.now_ms))
         };
-        call.keys
-            .in_place(key, KIND, None)
-            .for_each(entries.iter(), |edit, &entry| {
-                let id = entry.id;
-                if !entry.exists() {
-                    books::acknowledge(edit, group, id);
-                    return Ok(());
-                }
-                if claimed.is_empty()
-                    && is_due(books::pending(&Stream::new(edit.view()), group, id))
-                {
-                    (consumer, is_new) =
-                        books::put_consumer(edit, self.reader, self.now_ms, Some(self.now_ms))?;
-                }
-                let is_claimed = Pending::update(edit, (group, id), |old| {
-                    let counted = old
-                        .map_or(1, |old| old.deliveries_count)
-                        .saturating_add((!self.has_only_ids).into());
-                    is_due(old).then_some(Pending {
-                        id,
-                        delivered_ms: self.delivered_ms,
-                        deliveries_count: self.deliveries_count.unwrap_or(counted),
-                        consumer,
-                    })
-                })?;
-                claimed.extend(is_claimed.then_some(entry));
-                Ok(())
+        // Returns whether the entry has changed.
+        let mut claim = |edit: Edit<'_, '_, '_>, entry: Located| -> Parsed<bool> {
+            let id = entry.id;
+            if !entry.exists() {
+                return Ok(books::acknowledge(edit, group, id));
+            }
+            if claimed.is_empty() && is_due(books::pending(&Stream::new(edit.view()), group, id)) {
+                (consumer, is_new) =
+                    books::put_consumer(edit, self.reader, self.now_ms, Some(self.now_ms))?;
+            }
+            let is_claimed = Pending::update(edit, (group, id), |old| {
+                let counted = old
+                    .map_or(1, |old| old.deliveries_count)
+                    .saturating_add((!self.has_only_ids).into());
+                is_due(old).then_some(Pending {
+                    id,
+                    delivered_ms: self.delivered_ms,
+                    deliveries_count: self.deliveries_count.unwrap_or(counted),
+                    consumer,
+                })
             })?;
+            claimed.extend(is_claimed.then_some(entry));
+            Ok(is_claimed)
+        };
+        let (mut done_count, mut has_changed) = (0, false);
+        (call.keys.in_place(key, KIND, None)).for_each(
+            entries.iter().enumerate(),
+            |edit, (index, &entry)| {
+                match (index == done_count).then(|| claim(edit, entry)) {
+                    Some(Ok(is_changed)) => {
+                        (done_count, has_changed) = (index + 1, has_changed | is_changed)
+                    }
+                    Some(Err(error)) if !has_changed => return Err(error),
+                    _ => {}
+                }
+                Ok(())
+            },
+        )?;
         if is_new {
             call.keys.entry(key).report(KeyEvent::XGroupCreateConsumer);
         } else if claimed.is_empty() {
-            read::mark_seen(call, key, call.args[2], self.reader.1)?;
+            match read::mark_seen(call, key, call.args[2], self.reader.1) {
+                Err(CommandError::OutOfMemory) if has_changed => {}
+                other => other?,
+            }
         }
         if self.delivered_ms < self.now_ms {
             call.keys.wake_readers(key);
         }
-        Ok(claimed)
+        Ok((claimed, done_count))
     }
 
     fn reply(&self, call: &mut Call<'_>, entries: &[Located]) -> Replied {
@@ -307,7 +321,7 @@ fn claim_named(call: &mut Call<'_>) -> Replied {
         })?;
     }
     let (entries, bytes) = steps::locate(call, claim.key, ids.into_iter(), |_, id| id)?;
-    let claimed = claim.apply(call, (&entries, bytes))?;
+    let (claimed, _) = claim.apply(call, (&entries, bytes))?;
     claim.reply(call, &claimed)
 }
 
@@ -367,7 +381,11 @@ fn claim_idle(call: &mut Call<'_>) -> Replied {
             true
         },
     )?;
-    let claimed = claim.apply(call, (&chosen, bytes))?;
+    let (claimed, done_count) = claim.apply(call, (&chosen, bytes))?;
+    if let Some(first_left) = chosen.get(done_count) {
+        next = first_left.id;
+        deleted.retain(|entry| entry.id < next);
+    }
     call.reply.array(3);
     next.reply(call.reply);
     claim.reply(call, &claimed)?;
