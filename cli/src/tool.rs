@@ -18,7 +18,7 @@ const INTERRUPTED: u8 = 130;
 /// The node to connect to.
 #[derive(Args)]
 pub(crate) struct Target {
-    /// RESP address of a node, or its redis:// or rediss:// URL; several are tried in order
+    /// RESP address of a node, or its redis:// or rediss:// URL; several are tried in order, but drain and failover use only the first
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -42,6 +42,11 @@ impl Target {
             }
         }
         Err(failure.expect("clap gives at least one"))
+    }
+
+    /// For a command that acts on the node itself, so that no other one may stand in for it.
+    pub(crate) fn connect_to_first(&self) -> Result<Node, NodeError> {
+        Node::connect(&self.node[0], &self.login)
     }
 }
 

@@ -108,8 +108,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Ending, NodeError> {
             Ok(Ending::Well)
         }
         Command::Verify { target, attempts } => verify::run(target.connect()?, *attempts),
-        Command::Drain { target, no_wait } => progress::drain(target.connect()?, !no_wait),
-        Command::Failover { target, no_wait } => progress::fail_over(target.connect()?, !no_wait),
+        Command::Drain { target, no_wait } => progress::drain(target.connect_to_first()?, !no_wait),
+        Command::Failover { target, no_wait } => {
+            progress::fail_over(target.connect_to_first()?, !no_wait)
+        }
         Command::Rebalance {
             target,
             limit,

@@ -7,7 +7,7 @@ use fulmar_cluster::coordinator::timing::{EXTRA_TIMEOUT_MS_MAX, OPERATOR_REQUEST
 
 use super::status::{self, Status};
 use crate::line::Line;
-use crate::node::{Node, NodeError};
+use crate::node::{Node, NodeError, PONG_MAX};
 use crate::tool::Ending;
 
 /// The wait ends when the node has not answered for this long, and has neither handed over a range nor stopped.
@@ -44,6 +44,7 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
         .filter(|member| member.node != own && member.heard);
     let others: Vec<String> = others.map(status::Member::address).collect();
     let lost_before = lost_ranges(&node, if waits { &others } else { &[] });
+    let loses_all = status.members.len() == 1 && has_unsaved_keys(&mut node);
     node.ask::<()>(&["DRAIN"])?;
     if !waits {
         return Ok(Ending::Well);
@@ -81,6 +82,13 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
                 );
                 return Ok(Ending::Unwell);
             }
+            if loses_all {
+                outln!(
+                    "{} has stopped, and its keys are gone: it was the last node, and has no --snapshot-dir",
+                    node.address()
+                );
+                return Ok(Ending::Unwell);
+            }
             // A node that was declared dead has no ranges either.
             let rises = (lost_ranges(&node, &others).into_iter())
                 .filter_map(|(member, count)| count.checked_sub(*lost_before.get(&member)?));
@@ -101,6 +109,12 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
     line.end();
     outln!("{} has not stopped yet", node.address());
     Ok(Ending::Unwell)
+}
+
+/// Whether it has keys, and will save no snapshot when it stops.
+fn has_unsaved_keys(node: &mut Node) -> bool {
+    let info = node.query::<String>(&["INFO", "persistence", "keyspace"], PONG_MAX);
+    info.is_ok_and(|info| info.contains("snapshots_enabled:0") && info.contains(":keys="))
 }
 
 /// The statuses of the nodes that answer.

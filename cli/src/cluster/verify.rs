@@ -59,6 +59,8 @@ pub(super) fn run(mut node: Node, attempts: u32) -> Result<Ending, NodeError> {
     for member in heard {
         nodes.push(node.another(&member.address())?);
     }
+    // A member that has just stalled still counts as heard, and a ping gives up on it much sooner.
+    nodes.iter_mut().try_for_each(Node::ping)?;
     let mut open: Vec<u16> = (0..RANGES).collect();
     let mut verdicts = BTreeMap::new();
     let mut items = 0;

@@ -191,6 +191,21 @@ def a_drain_that_ends_in_a_failover_says_so(context):
         require(code == int(count < len(keys)), f"exit code {code} with {count} keys left")
 
 
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_drain_takes_no_other_node_and_says_when_the_keys_are_gone(context):
+    with Cluster(context, 2) as cluster:
+        first, last = cluster.nodes
+        first.call("SET", "key", 1)
+        cluster.operator("drain", node=first)
+        first.terminate()
+        for name in "drain", "failover":
+            cluster.operator(name, "--node", f"{first.host}:{first.port}", node=last, exit_code=3)
+        require(last.call("GET", "key") == b"1", "the key is gone")
+        wait_until(lambda: len(last.status()["members"]) == 1, 15, "it is alone")
+        require("keys are gone" in cluster.operator("drain", node=last, exit_code=1), "no loss is reported")
+        last.terminate()
+
+
 def wait_for_moves(cluster):
     """Nodes can be ready before the last primaries have moved."""
     wait_until(lambda: not any(node.has_moves() for node in cluster.live()), 20, "all ranges are in their places", 0.05)
