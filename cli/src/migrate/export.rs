@@ -162,6 +162,11 @@ impl Export {
                 file.display()
             )));
         }
+        // Or the rename would replace a symbolic link, and leave its target outdated.
+        let file = match !is_piped && file.is_symlink() {
+            true => fs::canonicalize(&file).unwrap_or(file),
+            false => file,
+        };
         let mut aside = file.clone().into_os_string();
         aside.push(format!(".{}.new", std::process::id()));
         let (progress, aside) = (Progress::new(self.rate), Arc::<Path>::from(aside.as_ref()));
