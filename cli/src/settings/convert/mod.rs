@@ -242,6 +242,10 @@ mod tests {
             ("hz 10", "eviction = \"noeviction\"  # Redis's default"),
             ("appendonly yes", "appendonly: CHECK"),
             ("appendonly no", "appendonly: not needed"),
+            (
+                "appendonly yes\nappendonly no",
+                "line 1, appendonly: not needed",
+            ),
             ("port 1", "\nhttp_port = 0 "),
             ("port 0", "\nno_tcp = true "),
             ("port many", "port: CHECK"),

@@ -105,7 +105,11 @@ fn of_server(directives: &[Directive]) -> Translation {
         .into_iter()
         .chain(is_append_only.then_some(APPEND_ONLY_SECONDS))
         .min();
-    let mut translation = each_line(directives, |name, values| judge(name, values, period));
+    let mut translation = each_line(directives, |name, values| match (name, values) {
+        // A later line has turned it off.
+        ("appendonly", ["yes"]) if !is_append_only => judge(name, &["no"], period),
+        _ => judge(name, values, period),
+    });
     if translation.value_of("snapshot_dir").is_some() {
         translation.push(
             "Redis loads a snapshot of any age; remove this line to drop evictable keys that are too old after a crash",
