@@ -172,12 +172,23 @@ def timeout_spares_a_reader_of_the_sockets_buffer(context):
 
 
 @check(timeout=30, shards=(1,), dispatch=("borrow",))
+def timeout_spares_a_reader_of_invalidations(context):
+    with context.serve(timeout=1) as server, Connection(server.port) as link, Connection(server.port) as tracker:
+        tracker.ok("HELLO", 3)
+        tracker.ok("CLIENT", "TRACKING", "ON", "BCAST")
+        for number in range(15):
+            link.ok("SET", "key", number)
+            require(b"invalidate" in tracker.socket.recv(100), f"it is disconnected after {number} messages")
+            time.sleep(0.2)
+
+
+@check(timeout=30, shards=(1,), dispatch=("borrow",))
 def a_subscriber_that_is_behind_is_still_served(context):
     with context.serve() as server, Connection(server.port) as link, Connection(server.port) as behind:
         behind.ok("SUBSCRIBE", "all")
         for _ in range(750):
             link.ok("PUBLISH", "all", b"x" * 10_000)
-        behind.send(encode("UNSUBSCRIBE"))
+        behind.send(encode("PING", "p" * 1_000) * 100 + encode("UNSUBSCRIBE"))
         wait_until(lambda: link.ok("PUBSUB", "NUMSUB", "all")[1] == 0, 3, "its command is executed")
 
 

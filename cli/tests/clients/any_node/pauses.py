@@ -62,6 +62,11 @@ def a_worker_that_has_gone_takes_no_job(context):
                         # Unread replies would make its close a reset.
                         while not is_silent(worker):
                             require(worker.reply() in (b"OK", b"QUEUED"), "a write has a reply")
+                with node.connect() as worker:
+                    number = worker.ok("CLIENT", "ID")
+                    worker.send(encode("BLPOP", "jobs", 0))
+                    require(is_silent(worker), "a pop has a reply")
+                    (operator if node is primary else patient).ok("CLIENT", "KILL", "ID", number)
             patient.send(encode("BLPOP", "jobs", 0))
             time.sleep(0.5)
             operator.ok("CLIENT", "UNPAUSE")

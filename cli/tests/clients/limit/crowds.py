@@ -192,7 +192,7 @@ def unread_messages_about_evictions_do_not_empty_the_cache(context):
             keys_count = first.ok("DBSIZE")
             for start in range(0, 150_000, 1_000):
                 send_all(first, (("SET", f"{number:038}", "v" * 150) for number in range(start, start + 1_000)))
-                require(first.ok("DBSIZE") > keys_count / 5, f"{how}: {first.ok('DBSIZE')} of {keys_count} keys are left")
+                require(first.ok("DBSIZE") > keys_count / (2 if how == TRACK else 5), f"{how}: {first.ok('DBSIZE')} of {keys_count} keys are left")
 
 
 @check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar", alone=True)

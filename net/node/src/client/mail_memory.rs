@@ -9,19 +9,18 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_shard::Budget;
 
-/// With this much beyond the limit, summaries replace further messages.
+/// With this much beyond the free memory, summaries replace further messages.
 const SUMMARY_BYTES: usize = 2 << 20;
 /// With this much for each shard, clients are disconnected.
 const BASE_BYTES_PER_SHARD: usize = 6 << 20;
 const BASE_BYTES_MAX: usize = 24 << 20;
-
-/// How much room there is for more messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Room {
-    Ample,
-    Short,
-    None,
-}
+/// This much more is kept for small mailboxes, so that prompt clients don't pay for another one's backlog.
+const SPARE_BYTES: usize = 2 << 20;
+/// The length of a small mailbox: of messages that a summary can replace, and of others.
+const SMALL_SUMMED_BYTES: usize = 8 << 10;
+const SMALL_BYTES: usize = 256 << 10;
+/// A mailbox with so few bytes takes another message in any case.
+pub(super) const FEW_BYTES: usize = 512;
 
 #[derive(Debug)]
 pub(crate) struct MailMemory {
@@ -47,33 +46,32 @@ impl MailMemory {
         MailCharge { all, bytes }
     }
 
-    /// The room for short messages.
-    pub(super) fn room(&self) -> Room {
-        let bytes = self.bytes();
-        if bytes < SUMMARY_BYTES {
-            return Room::Ample;
-        }
-        let free_bytes =
-            (self.budget.available().max(0).unsigned_abs()).min(self.budget.limit() / 2);
-        let base_bytes = (BASE_BYTES_PER_SHARD * self.budget.shards_count()).min(BASE_BYTES_MAX);
-        match bytes.saturating_sub(free_bytes) {
-            ..SUMMARY_BYTES => Room::Ample,
-            excess if excess < base_bytes => Room::Short,
-            _ => Room::None,
-        }
-    }
-
     /// Whether the messages that wait take a part of the fixed base that others may need.
     pub(crate) fn is_short(&self) -> bool {
-        self.room() != Room::Ample
+        self.excess_bytes() >= SUMMARY_BYTES
     }
 
-    /// The room for a long one, which the budget counts among the buffers already.
-    pub(super) fn room_for_long(&self) -> Room {
-        match self.budget.fits_buffers(0) && self.budget.excess_bytes(self.bytes()) == 0 {
-            true => self.room(),
-            false => Room::None,
+    /// How long a mailbox may be now to take another message.
+    pub(super) fn mailbox_bytes_max(&self, has_summary: bool) -> usize {
+        let base_bytes = (BASE_BYTES_PER_SHARD * self.budget.shards_count()).min(BASE_BYTES_MAX);
+        match self.excess_bytes() {
+            ..SUMMARY_BYTES => usize::MAX,
+            excess if excess >= base_bytes + SPARE_BYTES => FEW_BYTES,
+            _ if has_summary => SMALL_SUMMED_BYTES,
+            excess if excess >= base_bytes => SMALL_BYTES,
+            _ => usize::MAX,
         }
+    }
+
+    /// Whether there is room for a long message, which the budget counts among the buffers already.
+    pub(super) fn fits_long(&self) -> bool {
+        self.budget.fits_buffers(0) && self.budget.excess_bytes(self.bytes()) == 0
+    }
+
+    /// What the messages take beyond the free memory.
+    fn excess_bytes(&self) -> usize {
+        let free_bytes = self.budget.available().max(0).unsigned_abs();
+        (self.bytes()).saturating_sub(free_bytes.min(self.budget.limit() / 2))
     }
 }
 

@@ -26,7 +26,7 @@ use fulmar_protocol::resp::RespVersion;
 use fulmar_shard::{Budget, LEASED_BYTES_MIN};
 
 use super::core_lists::CoreLists;
-use super::mail_memory::{MailCharge, MailMemory, Room};
+use super::mail_memory::{FEW_BYTES, MailCharge, MailMemory};
 use crate::config::buffer_limit::BufferLimit;
 use crate::host::ConnectionId;
 use crate::locks::lock;
@@ -36,8 +36,6 @@ use crate::wire::segment::Shared;
 
 /// What a message takes beside its text, with the overhead of its two allocations.
 const MESSAGE_OVERHEAD_BYTES: usize = size_of::<Message>() + 40;
-/// A mailbox with so few bytes takes another message even if memory is short.
-const FEW_BYTES: usize = 512;
 /// A mailbox grows in blocks of so many messages. Lists that double would leave as much again in holes of the heap.
 const BLOCK_PUSHES: usize = 64;
 
@@ -138,6 +136,8 @@ struct Mail {
     block: Vec<Push>,
     /// Further messages of this kind were dropped, so its summary comes last.
     summarized: Option<&'static PushKind>,
+    /// It has messages that no summary can replace.
+    has_others: bool,
     bytes: usize,
     copied_bytes: usize,
 }
@@ -150,6 +150,10 @@ impl Mail {
             let charge = memory.charge(2 * size_of_val(&*full));
             self.full_blocks.push_back((full, charge));
         }
+        let (bytes, copied_bytes) = push.0.bytes();
+        self.bytes += bytes;
+        self.copied_bytes += copied_bytes;
+        self.has_others |= push.0.kind.summary.is_none();
         self.block.push(push);
     }
 
@@ -206,6 +210,23 @@ impl Mailbox {
     pub(crate) fn bytes(&self) -> (usize, usize) {
         let mail = &lock(&self.contents).mail;
         (mail.bytes, mail.copied_bytes)
+    }
+
+    /// Whether one summary can replace all its messages.
+    pub(crate) fn has_summary(&self) -> bool {
+        !lock(&self.contents).mail.has_others
+    }
+
+    /// Replaces its messages by that summary; false if there is none.
+    pub(crate) fn summarize(&self) -> bool {
+        let mail = &mut lock(&self.contents).mail;
+        if !mail.has_others {
+            *mail = Mail {
+                summarized: (mail.block.last().map(|push| push.0.kind)).or(mail.summarized),
+                ..Mail::default()
+            };
+        }
+        !mail.has_others
     }
 
     /// Whether the client is connected.
@@ -308,20 +329,16 @@ impl Pushes {
         if has_summary && mail.summarized.is_some() {
             return;
         }
-        let room = match push.0.rest {
-            _ if mail.bytes <= FEW_BYTES => Room::Ample,
-            Rest::Short(_) => self.memory.room(),
-            Rest::Long(_) => self.memory.room_for_long(),
-        };
-        let (bytes, copied_bytes) = push.0.bytes();
-        mail.bytes += bytes;
-        mail.copied_bytes += copied_bytes;
-        match room {
-            Room::Short | Room::None if has_summary => mail.summarized = Some(push.0.kind),
-            Room::Ample | Room::Short if mail.bytes <= self.bytes_max().0 => {
-                mail.add(push, &self.memory);
+        let has_room = mail.bytes <= FEW_BYTES
+            || mail.bytes <= self.memory.mailbox_bytes_max(has_summary)
+                && (matches!(push.0.rest, Rest::Short(_)) || self.memory.fits_long());
+        if has_summary && !has_room {
+            mail.summarized = Some(push.0.kind);
+        } else {
+            mail.add(push, &self.memory);
+            if !has_room || mail.bytes > self.bytes_max().0 {
+                return self.overflow(mailbox, &mut contents);
             }
-            _ => return self.overflow(mailbox, &mut contents),
         }
         if !mailbox.has_some.swap(true, Ordering::Relaxed) {
             self.list(contents.place);
@@ -474,6 +491,30 @@ mod tests {
         assert!(mailbox.is_overfull());
         assert_eq!(pushes.lists.take(0).len(), 1, "its core must disconnect it");
         assert_eq!(contents(&mailbox, RespVersion::Resp2), "");
+    }
+
+    #[test]
+    fn a_backlog_leaves_room_for_small_mailboxes() {
+        let pushes = with_free_memory(1, 0);
+        let [behind, subscriber, tracker] = [(); 3].map(|()| Mailbox::default());
+        for mailbox in [&behind, &subscriber, &tracker] {
+            pushes.place(mailbox, 0, ConnectionId::new(1, 0));
+        }
+        let text = "x".repeat(1_000);
+        while pushes.memory.mailbox_bytes_max(false) == usize::MAX {
+            pushes.send(&behind, push(&pushes, &text));
+        }
+        for _ in 0..100 {
+            pushes.send(&subscriber, push(&pushes, &text));
+            pushes.send(&tracker, pushes.message(&SUMMED, ":1\r\n".into()));
+        }
+        assert!(!subscriber.is_overfull() && !subscriber.summarize());
+        assert_eq!(
+            contents(&tracker, RespVersion::Resp3),
+            ">1\r\n:1\r\n".repeat(100)
+        );
+        pushes.send(&behind, push(&pushes, &text));
+        assert!(behind.is_overfull());
     }
 
     #[test]

@@ -37,8 +37,6 @@ use crate::wire::replies::Replies;
 
 /// Receiving stops at this much unparsed input, unless a frame of another node is longer.
 const INPUT_BYTES_MAX: usize = 64 * 1_024;
-/// So much input is a few short commands, such as PING or UNSUBSCRIBE.
-const PROBE_BYTES_MAX: usize = 512;
 /// The time in which the input that waited in the socket arrives.
 const CATCH_UP_MS: u64 = 100;
 
@@ -448,12 +446,9 @@ impl Connection {
 
     /// For a client that sends first, commands are kept unexecuted while they are shorter than their replies
     /// would be, and executed otherwise. So the memory for it is at most twice the minimum.
-    /// A few commands don't wait for unread messages either: a subscriber that stays behind would never get its PONG.
+    /// Unread messages hold up no command: a subscriber that stays behind would never get its PONG.
     fn more_bytes(&self) -> usize {
-        let unparsed = self.unparsed_bytes();
-        let is_probe = (1..=PROBE_BYTES_MAX).contains(&unparsed);
-        usize::from(self.reader.writes_first) * unparsed
-            + usize::from(is_probe) * self.output.pushed_bytes()
+        usize::from(self.reader.writes_first) * self.unparsed_bytes() + self.output.pushed_bytes()
     }
 
     /// Whether a client has so many unread replies that its commands have to wait.
@@ -475,7 +470,8 @@ impl Connection {
             self.reader.taken_at = dispatcher.now().time;
         }
         self.check_backlog(dispatcher, pool);
-        self.reader.writes_first = !has_taken && self.is_slow_reader();
+        self.reader.writes_first =
+            !has_taken && (self.is_slow_reader() || self.output.has_mail_left && self.is_sending());
     }
 
     /// Whether a slow reader has stopped for this long.
@@ -644,7 +640,10 @@ impl Connection {
     /// Continues because there is room for replies again.
     #[inline]
     pub(crate) fn resume_after_send(&self) -> Progress {
-        self.resume(|| self.unsent_bytes() < OUTPUT_BYTES_MAX / 2 && !self.output.is_delayed())
+        self.resume(|| {
+            let exempt = usize::from(!self.output.has_mail_left) * self.output.pushed_bytes();
+            self.unsent_bytes() < OUTPUT_BYTES_MAX / 2 + exempt && !self.output.is_delayed()
+        })
     }
 
     /// Continues because another core's reply has come.
@@ -740,6 +739,16 @@ impl Connection {
         {
             (client.has_closed, client.is_input_over) = (true, true);
         }
+    }
+
+    /// Whether its client has gone, or the node is stopping.
+    pub(crate) fn is_input_over(&self) -> bool {
+        self.phase == Phase::Aborted
+            || self.has_remote_closed
+            || self
+                .session
+                .client()
+                .is_some_and(|client| client.has_closed)
     }
 
     /// One of its commands is waiting at another node. True if its client has gone meanwhile.

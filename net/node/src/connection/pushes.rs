@@ -3,14 +3,17 @@
 //! ```text
 //! there is memory for the copies   all are appended
 //! the client has read the rest     a part is appended, and the next one when that is sent
-//! it is behind                     keys are evicted for the copies. If that fails, the messages stay in the mailbox,
-//!                                  and the client is disconnected if it stalls while mailboxes are short of memory
+//! it is behind                     keys are evicted for the copies, unless a summary can replace them. If that makes no room,
+//!                                  the messages stay in the mailbox
+//! it stalls, and mailboxes are     it gets the summary, or is disconnected
+//! short of memory
 //! ```
 
 use fulmar_engine::Time;
 
 use super::limits::STALLED_MS;
 use super::{Connection, Phase};
+use crate::client::pushes::Mailbox;
 use crate::dispatch::Dispatcher;
 use crate::wire::output::OUTPUT_BYTES_MAX;
 use crate::wire::pool::Pool;
@@ -34,6 +37,7 @@ impl Connection {
         if !self.append_pushes(true, dispatcher, pool)
             && dispatcher.process().pushes.memory.is_short()
             && self.has_not_read_for(STALLED_MS, dispatcher.now().time)
+            && !self.session.mailbox().is_some_and(Mailbox::summarize)
         {
             self.drop_pushes(MEMORY_IS_SHORT, dispatcher);
         }
@@ -42,7 +46,7 @@ impl Connection {
     /// False if messages are left for lack of memory.
     fn append_pushes(
         &mut self,
-        may_evict: bool,
+        is_behind: bool,
         dispatcher: &mut Dispatcher<'_>,
         pool: &mut Pool,
     ) -> bool {
@@ -55,18 +59,25 @@ impl Connection {
         else {
             return true;
         };
-        let (copied, (_, to_copy)) = (
-            self.copied_pushes_bytes(),
-            client.registration.mailbox.bytes(),
-        );
+        let mailbox = &client.registration.mailbox;
+        let (copied, (_, to_copy)) = (self.copied_pushes_bytes(), mailbox.bytes());
         let few_bytes = dispatcher.memory.few_messages_bytes();
-        let is_admitted =
-            copied + to_copy <= few_bytes || dispatcher.memory.admit_messages(to_copy, may_evict);
+        let is_admitted = if copied + to_copy <= few_bytes {
+            true
+        } else if is_behind && self.unparsed_bytes() == 0 && mailbox.has_summary() {
+            // No command waits for these messages, so they are worth no key.
+            dispatcher.process().budget.available() > to_copy.cast_signed()
+        } else {
+            dispatcher.memory.admit_messages(to_copy, is_behind)
+        };
         let bytes_max = match is_admitted {
             true => usize::MAX,
             false if copied == 0 => few_bytes,
             false => 0,
         };
+        if self.unsent_bytes() == 0 {
+            self.mark_active(dispatcher.now());
+        }
         self.output.lend(pool);
         client.take_pushes(&mut self.output, bytes_max);
         self.output.give_back_unused(pool);
@@ -105,8 +116,8 @@ impl Connection {
         } else if mailbox.is_overfull() {
             MEMORY_IS_SHORT.to_owned()
         } else {
-            dispatcher.memory.must_shed |=
-                unread > OUTPUT_BYTES_MAX && dispatcher.memory.are_buffers_large();
+            // Even if memory is not short yet: a backlog can fill it before the next tick, and other cores must know whose it is.
+            dispatcher.memory.must_shed |= unread > OUTPUT_BYTES_MAX;
             return;
         };
         self.drop_pushes(&reason, dispatcher);

@@ -73,7 +73,8 @@ impl<B: Backend> Core<'_, B> {
         let Some(nodes) = self.dispatcher.nodes_mut() else {
             return;
         };
-        let has_changed = nodes.turn();
+        let has_changed =
+            nodes.turn(|id| (self.connections.get_mut(id)).is_none_or(|one| one.is_input_over()));
         let broken = nodes.take_broken();
         let (delayed, filled) = (nodes.take_delayed(), nodes.take_filled());
         for destination in delayed {

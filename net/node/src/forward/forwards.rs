@@ -151,6 +151,8 @@ pub(crate) struct Forward {
     pub(crate) is_untouched: bool,
     /// Its command or transaction has other parts, which may have run.
     pub(crate) is_one_of_several: bool,
+    /// It is an attempt of a blocking command, which is not sent again once its client has gone.
+    pub(crate) is_blocking: bool,
     /// It is a pop whose client waits for it, so it can be sent again with more room for its reply.
     pub(crate) may_get_offer: bool,
     pub(crate) reply_need: Option<Box<ReplyNeed>>,
@@ -301,6 +303,7 @@ impl Forward {
             may_read_replica: false,
             is_untouched: false,
             is_one_of_several: false,
+            is_blocking: false,
             may_get_offer: false,
             reply_need: None,
             is_behind_replies: false,
@@ -899,16 +902,6 @@ impl Forwards {
     /// Keeps a command with its present times.
     pub(crate) fn keep_waiting(&mut self, forward: Box<Forward>) {
         self.waiting.push_back(forward);
-    }
-
-    /// Lets a client's commands that wait to be sent again fail instead.
-    pub(crate) fn withdraw(&mut self, client: ConnectionId) {
-        for forward in std::mem::take(&mut self.waiting) {
-            match forward.destination.connection == client {
-                true => self.fail(&forward, Failure::NotExecuted),
-                false => self.waiting.push_back(forward),
-            }
-        }
     }
 
     /// When the first waiting command is due if nothing changes. `epoch` is that of the current topology.

@@ -214,20 +214,15 @@ impl<'n> RemoteNodes<'n> {
     }
 
     /// Sends commands that were waiting for a change, or are due. Returns whether the view or a link has changed.
-    pub(crate) fn turn(&mut self) -> bool {
+    pub(crate) fn turn(&mut self, has_gone: impl FnMut(ConnectionId) -> bool) -> bool {
         self.send_groups();
         self.forwards.check_old_detours();
         self.has_changed |= self.forwards.resolve_doubts(self.now);
         let is_time = self.has_changed || !self.is_timer_set;
         if is_time && self.forwards.has_waiting() {
-            self.send_again();
+            self.send_again(has_gone);
         }
         std::mem::take(&mut self.has_changed)
-    }
-
-    /// See [`Forwards::withdraw`].
-    pub(crate) fn withdraw(&mut self, client: ConnectionId) {
-        self.forwards.withdraw(client);
     }
 
     /// Has all waiting commands tried at the next turn, without their pauses.
@@ -410,12 +405,16 @@ impl<'n> RemoteNodes<'n> {
         }
     }
 
-    fn send_again(&mut self) {
+    fn send_again(&mut self, mut has_gone: impl FnMut(ConnectionId) -> bool) {
         let epoch = self.epoch();
         // Commands of one connection follow each other.
         let mut waiting = None;
         let unanswered = self.forwards.first_sent_before(epoch);
         for mut forward in self.forwards.take_waiting() {
+            if forward.is_blocking && has_gone(forward.destination.connection) {
+                self.forwards.fail(&forward, Failure::NotExecuted);
+                continue;
+            }
             let connection = Some(forward.destination.connection);
             let is_due = forward.is_due(self.now, epoch, self.has_changed);
             // Inquiries have no order to keep, and all other commands of their client wait for them.

@@ -37,13 +37,23 @@ enum Piece {
     Bytes(Range<usize>),
 }
 
+/// How many of the unsent bytes are messages and not replies, by where they are.
+#[derive(Default)]
+struct Pushed {
+    /// In what was last taken to be sent.
+    taken: usize,
+    chunks: usize,
+    ready: usize,
+    blocked: usize,
+}
+
 /// The replies of one connection.
 #[derive(Default)]
 pub(crate) struct Output {
     /// What is sent first, window by window.
     windows: Option<Box<Windows>>,
-    /// What is sent before `ready`, its length and its memory.
-    chunks: VecDeque<Replies>,
+    /// What is sent before `ready`, each with its bytes of messages. Then their length and their memory.
+    chunks: VecDeque<(Replies, usize)>,
     chunks_bytes: usize,
     chunks_heap_bytes: usize,
     ready: Replies,
@@ -59,10 +69,9 @@ pub(crate) struct Output {
     delayed: Vec<ReplyId>,
     /// The epoch in which the commands of the pending replies were sent.
     epoch: Epoch,
-    /// Allowed bytes beyond [`OUTPUT_BYTES_MAX`], for a client that sends all its commands before it reads.
+    /// Allowed bytes beyond [`OUTPUT_BYTES_MAX`]: for messages, and for a client that sends all its commands before it reads.
     more_bytes: usize,
-    /// The most bytes among the unsent ones that are messages and not replies.
-    pushed_bytes: usize,
+    pushed: Pushed,
     is_unordered: bool,
     /// The connection is a link with blocked clients. A batch may wait for one of them, so the link must not wait for a batch.
     pub(crate) avoids_batches: bool,
@@ -106,22 +115,25 @@ impl Output {
             let chunk = std::mem::replace(&mut self.ready, next);
             self.chunks_bytes += chunk.len();
             self.chunks_heap_bytes += chunk.heap_bytes();
-            self.chunks.push_back(chunk);
+            let pushed = std::mem::take(&mut self.pushed.ready);
+            self.pushed.chunks += pushed;
+            self.chunks.push_back((chunk, pushed));
         }
         self.writer().reserve(bytes);
-        let before = self.replies().len();
+        let before = (self.ready.len(), self.blocked.len());
         write(self.replies());
-        self.pushed_bytes += self.replies().len() - before;
+        self.pushed.ready += self.ready.len() - before.0;
+        self.pushed.blocked += self.blocked.len() - before.1;
     }
 
-    /// The bytes of messages since there was last nothing to send.
+    /// The bytes of messages that are unsent, or were taken last.
     pub(crate) fn pushed_bytes(&self) -> usize {
-        self.pushed_bytes
+        self.pushed.taken + self.pushed.chunks + self.pushed.ready + self.pushed.blocked
     }
 
     /// Called when everything has been sent.
     pub(crate) fn forget_pushed(&mut self) {
-        self.pushed_bytes = 0;
+        self.pushed = Pushed::default();
     }
 
     /// Whether commands have to wait until some of the replies are sent, or for a delayed command.
@@ -224,6 +236,7 @@ impl Output {
             debug_assert!(!self.blocked.has_leases(), "no value is left behind");
             self.blocked.bytes.clear();
             self.blocked_covered = 0;
+            self.pushed.ready += std::mem::take(&mut self.pushed.blocked);
         }
         Ok(())
     }
@@ -337,7 +350,7 @@ impl Output {
             && self.chunks.is_empty()
             && !self.is_held
             && !self.ready.has_leases();
-        is_simple.then(|| std::mem::take(&mut self.ready))
+        is_simple.then(|| self.take_last())
     }
 
     /// The next replies to send, or a window of them if they must be changed on their way. Also returns the leases that
@@ -373,20 +386,28 @@ impl Output {
         if self.is_held {
             return Replies::default();
         }
-        let Some(chunk) = self.chunks.pop_front() else {
-            return std::mem::take(&mut self.ready);
+        let Some((chunk, pushed)) = self.chunks.pop_front() else {
+            return self.take_last();
         };
+        (self.pushed.taken, self.pushed.chunks) = (pushed, self.pushed.chunks - pushed);
         self.chunks_bytes -= chunk.len();
         self.chunks_heap_bytes -= chunk.heap_bytes();
         chunk
     }
 
+    #[inline]
+    fn take_last(&mut self) -> Replies {
+        self.pushed.taken = std::mem::take(&mut self.pushed.ready);
+        std::mem::take(&mut self.ready)
+    }
+
     /// Gives up all unsent replies. Returns the leases of their values.
     pub(crate) fn discard(mut self, pool: &mut Pool) -> Vec<Leased> {
-        let all = (self.chunks.iter_mut()).chain([&mut self.ready, &mut self.blocked]);
+        let chunks = self.chunks.iter_mut().map(|(chunk, _)| chunk);
+        let all = chunks.chain([&mut self.ready, &mut self.blocked]);
         let all = all.chain(self.windows.as_mut().map(|windows| &mut windows.replies));
         let leases = all.flat_map(Replies::take_leases).collect();
-        pool.discard(self.chunks.into_iter().map(|chunk| chunk.bytes));
+        pool.discard(self.chunks.into_iter().map(|(chunk, _)| chunk.bytes));
         leases
     }
 
@@ -433,6 +454,12 @@ mod tests {
         while !output.is_empty() {
             assert_eq!(output.bytes(), expected.len() - sent.len());
             let chunk = output.take_ready().bytes;
+            let replies_count =
+                (expected.len() - sent.len() - output.pushed_bytes()) / "reply".len();
+            assert_eq!(
+                replies_count,
+                expected[sent.len()..].split(|&byte| byte == b'y').count() - 1
+            );
             // A reply behind the last message may double a chunk, but only once.
             assert!(chunk.len() <= CHUNK_BYTES_MAX + "reply".len());
             assert!(chunk.capacity() <= 2 * CHUNK_BYTES_MAX);

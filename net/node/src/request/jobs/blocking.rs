@@ -288,13 +288,6 @@ impl Blocked {
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         if (self.runs.iter()).any(|run| matches!(run.state, State::Sent(_))) {
-            let nodes = context.dispatcher.nodes_mut();
-            let Some(nodes) = nodes.filter(|_| client.is_input_over) else {
-                return Err(Event::Reply.into());
-            };
-            // If its node refuses it, as during CLIENT PAUSE, it must not be sent again for a client that has gone.
-            nodes.withdraw(context.id);
-            context.dispatcher.park(context.id);
             return Err(Event::Reply.into());
         }
         match (self.result.take(), client.registration.unblocking()) {
@@ -436,6 +429,7 @@ impl Blocked {
             .dispatcher
             .send_part(context.id, part, command, |forward| {
                 forward.database = client.state.database;
+                forward.is_blocking = true;
                 forward.may_get_offer = ReplyNeed::applies_to(spec, &args);
                 forward.reply_need = self.reply_need.as_mut().and_then(|need| need.hand_over());
                 if !self.has_waited {
