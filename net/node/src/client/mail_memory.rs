@@ -14,8 +14,8 @@ const SUMMARY_BYTES: usize = 2 << 20;
 /// With this much for each shard, clients are disconnected.
 const BASE_BYTES_PER_SHARD: usize = 6 << 20;
 const BASE_BYTES_MAX: usize = 24 << 20;
-/// This much more is kept for small mailboxes, so that prompt clients don't pay for another one's backlog.
-const SPARE_BYTES: usize = 2 << 20;
+/// The last part of that is kept for small mailboxes, so that prompt clients don't pay for another one's backlog.
+const SPARE_BYTES: usize = 1 << 20;
 /// The length of a small mailbox: of messages that a summary can replace, and of others.
 const SMALL_SUMMED_BYTES: usize = 8 << 10;
 const SMALL_BYTES: usize = 256 << 10;
@@ -56,9 +56,9 @@ impl MailMemory {
         let base_bytes = (BASE_BYTES_PER_SHARD * self.budget.shards_count()).min(BASE_BYTES_MAX);
         match self.excess_bytes() {
             ..SUMMARY_BYTES => usize::MAX,
-            excess if excess >= base_bytes + SPARE_BYTES => FEW_BYTES,
+            excess if excess >= base_bytes => FEW_BYTES,
             _ if has_summary => SMALL_SUMMED_BYTES,
-            excess if excess >= base_bytes => SMALL_BYTES,
+            excess if excess >= base_bytes - SPARE_BYTES => SMALL_BYTES,
             _ => usize::MAX,
         }
     }
