@@ -79,6 +79,26 @@ def a_replica_follows_an_undo(context):
         fail_after_writes(link, tag, random.Random(context.seed), compare)
 
 
+@check(timeout=60, **{**ONCE, "shards": (1,)})
+def an_edit_that_was_not_stored_is_not_undone(context):
+    """A small collection is edited in a copy, for which memory may lack in the end."""
+    with context.serve(max_memory="16MiB", eviction="noeviction", compression="off") as server, Connection(server.port) as link:
+        keys, refused_count = [f"stream:{number}" for number in range(100)], 0
+        for number, key in enumerate(keys):
+            adds = "; ".join(f"XADD @ {entry} f v" for entry in range(1, 6 + number % 16))
+            pipeline(link, commands_of(f"{adds}; XGROUP CREATE @ g 0; XREADGROUP GROUP g c COUNT 5 STREAMS @ >; XDEL @ 2", key))
+        pipeline(link, [("SET", number, "x" * 200) for number in range(70_000)])
+        pipeline(link, [("RENAME", number, f"{number:0900}") for number in range(6_000)])
+        claims = ["XAUTOCLAIM @ g NAME 0 0", "XREADGROUP GROUP g c STREAMS @ 0; XCLAIM @ g NAME 0 1", "XCLAIM @ g NAME 0 1 LASTID 99"]
+        for number, key in enumerate(keys):
+            reads = commands_of("XPENDING @ g; XINFO GROUPS @", key)
+            commands, before = commands_of(claims[number % 3].replace("NAME", "w" * 300), key), pipeline(link, reads)
+            if has_error(link.call("EVAL", SCRIPT, 1, key, *(word for one in commands for word in (len(one), *one)))):
+                refused_count += 1
+                require(pipeline(link, reads) == before, f"{claims[number % 3]} has changed the stream")
+        require(refused_count > 50, f"only {refused_count} are refused")
+
+
 def fail_after_swaps(link):
     """Each database has a list of the same name, and the script pops from them between its swaps."""
     for index in (2, 1, 0):

@@ -291,6 +291,9 @@ impl Shard {
                 is_emptied,
             )
         });
+        if is_saved && edited.is_err() {
+            self.undo_log.cancel_edit();
+        }
         let result = edited.map(|(result, cause, is_effect, is_emptied)| {
             let effect = match is_effect {
                 _ if is_emptied => Effect::Deleted,

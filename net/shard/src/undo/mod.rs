@@ -46,6 +46,8 @@ pub struct UndoLog {
     opened_at: (usize, usize),
     /// The record that is being added to.
     current: usize,
+    /// Its length and its edits before the last edit of a collection.
+    before_edit: (usize, Option<Edits>),
     recorded: Recorded,
     /// The command that is being recorded only stores.
     only_stores: bool,
@@ -312,7 +314,18 @@ impl UndoLog {
         if is_cheaper_whole {
             self.save_whole(&item);
         }
+        let record = &self.records[self.current];
+        self.before_edit = (record.bytes.len(), record.edits);
         !is_cheaper_whole
+    }
+
+    /// Forgets an edit whose result could not be stored, so that it has changed nothing.
+    #[cold]
+    pub(crate) fn cancel_edit(&mut self) {
+        let (record, (len, edits)) = (&mut self.records[self.current], self.before_edit);
+        self.bytes_count -= record.bytes.len() - len;
+        record.bytes.truncate(len);
+        record.edits = edits;
     }
 
     pub(crate) fn end_edit(&mut self, edited: &Collection<'_>) {
