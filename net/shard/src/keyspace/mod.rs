@@ -266,29 +266,6 @@ impl<'s> Keyspace<'s> {
         self.claim(shares, args.iter().map(|arg| arg.len()))
     }
 
-    /// The same for a command that may use the reserve, and rewrites about `bytes` of one key's elements.
-    ///
-    /// # Errors
-    /// As `claim`.
-    pub fn claim_to_rewrite(
-        &mut self,
-        key: &[u8],
-        bytes: impl FnOnce(&mut Self) -> usize,
-    ) -> Result<Claim, CommandError> {
-        let shares = self.shards.shares_of(&mut [key].into_iter());
-        let budget = self.shards.budget().filter(|one| one.may_refuse(shares));
-        let Some(budget) = budget.cloned() else {
-            return Ok(Claim::default());
-        };
-        let (bytes, place) = (bytes(self), self.shards.place(key).0.index());
-        if bytes == 0 {
-            return Ok(Claim::default());
-        }
-        // Full leaves are split.
-        (budget.claim_within(shares, 2 * bytes, (place, self.shards)))
-            .ok_or(CommandError::OutOfMemory)
-    }
-
     /// Gives another key the value and the deadline of `from`, which is deleted if there is an event for its leaving.
     /// False if `from` is missing, or if the other exists and is not to be replaced. `None` after a step of a large
     /// collection: the command must not reply, and is executed again.

@@ -676,19 +676,6 @@ impl Budget {
         }
     }
 
-    /// The same within a claim for [`Writes::Draining`], which does not keep a command from ending halfway.
-    pub(crate) fn claim_within(
-        self: &Arc<Self>,
-        shares: ShareSet,
-        bytes: usize,
-        (place, held): (usize, &mut dyn Held),
-    ) -> Option<Claim> {
-        match self.admitted_claims[place].load(Relaxed) {
-            0 => self.try_claim(shares, Writes::Freeing(bytes), held),
-            _ => Some(Claim::default()),
-        }
-    }
-
     /// A claim for writes whose shards are not held yet. It lasts longer than others, so it is only given while much is free.
     pub fn claim_ahead(self: &Arc<Self>, bytes: usize) -> Option<Claim> {
         let spare_bytes = FULL_BYTES.max((self.limit() / RESERVE_DIVISOR).cast_signed());

@@ -1,7 +1,7 @@
 //! Commands on the deadlines of a hash's fields, and those that read or write fields together with them.
 
 use fulmar_protocol::command::Deadline;
-use fulmar_shard::{CollectionEdit, CollectionType::Hash, FieldDeadline, ValueSink};
+use fulmar_shard::{CollectionEdit, CollectionType::Hash, Element, FieldDeadline, ValueSink};
 
 use super::hashes::live_field;
 use super::*;
@@ -10,9 +10,6 @@ use crate::data::expiry::{ExpireCondition, NO_DEADLINE, NO_KEY as NO_FIELD};
 
 /// Redis's limit.
 const UNIX_MS_MAX: i64 = (1 << 46) - 1;
-
-/// A longer field is kept outside its leaf, and stays there when it gets a deadline.
-const FIELD_BYTES_MAX: usize = 256;
 
 /// What HEXPIRE has done with a field.
 const KEPT: i64 = 0;
@@ -155,42 +152,40 @@ fn change_each(
     decide: impl Fn(FieldDeadline) -> Result<i64, i64>,
 ) -> Replied {
     let mut numbers = Vec::with_capacity(names.len());
-    edit_fields(call, names, fate, |edit, name| {
-        let old = edit.view().get(name).map(|field| field.deadline);
-        let decided = old.map_or(Err(NO_FIELD), &decide);
+    edit_fields(call, names, fate, |field| {
+        let decided = field.map_or(Err(NO_FIELD), |field| decide(field.deadline));
         numbers.push(decided.unwrap_or_else(|number| number));
-        (old.filter(|_| decided.is_ok())).map_or(Ok(()), |old| fate.apply(edit, name, old))
+        decided.is_ok()
     })?;
     reply_numbers(&numbers, call.reply);
     Ok(())
 }
 
-/// Calls `act` for each name, as one write. It finds no field that has expired.
+/// Lets the named fields that `choose` picks meet their fate, as one write: all or none. It finds no field that has expired.
 fn edit_fields(
     call: &mut Call<'_>,
     names: Words<'_>,
     fate: Fate,
-    mut act: impl FnMut(&mut CollectionEdit<'_, '_>, &[u8]) -> Replied,
+    mut choose: impl FnMut(Option<Element<'_>>) -> bool,
 ) -> Replied {
-    let key = call.args[1];
-    let may_grow = matches!(fate, Fate::Until(at) if at.is_set()) && names.len() > 1;
-    let _claim =
-        call.keys
-            .claim_to_rewrite(key, |keys| match keys.entry(key).peek_collection(Hash) {
-                // Only a field's first deadline takes memory.
-                Ok(Some(hash)) if may_grow => (names.iter().filter_map(|name| hash.get(name)))
-                    .filter(|field| !field.deadline.is_set())
-                    .map(|field| {
-                        (field.name.len() + field.value.len()).min(FIELD_BYTES_MAX)
-                            + size_of::<FieldDeadline>()
-                    })
-                    .sum(),
-                _ => 0,
-            })?;
-    let mut entry = call.keys.entry(key);
+    let may_end_halfway = matches!(fate, Fate::Until(at) if at.is_set()) && names.len() > 1;
+    let (mut entry, mut changed) = (call.keys.entry(call.args[1]), Vec::new());
     entry.expire_fields(names.iter().copied())?;
     entry.edit_collection(Hash, fate.event(), |edit| {
-        names.iter().try_for_each(|name| act(edit, name))
+        let applied = names.iter().try_for_each(|&name| {
+            let field = edit.view().get(name);
+            let (old, is_chosen) = (field.map(|field| field.deadline), choose(field));
+            if let Some(old) = old.filter(|_| is_chosen) {
+                fate.apply(edit, name, old)?;
+                changed.extend(may_end_halfway.then_some((name, old)));
+            }
+            Ok(())
+        });
+        if applied.is_err() {
+            // That needs no memory: only a field's first deadline makes it longer.
+            (changed.iter().rev()).try_for_each(|&(name, old)| edit.set_deadline(name, old))?;
+        }
+        applied
     })
 }
 
@@ -240,10 +235,9 @@ fn get_and_change(call: &mut Call<'_>, names: Words<'_>, fate: Fate) -> Replied 
     })?;
     call.reserve_reply(call.args[1], 2 * bytes.unwrap_or(0))?;
     let mut values = Vec::with_capacity(names.len());
-    edit_fields(call, names, fate, |edit, name| {
-        let field = edit.view().get(name);
+    edit_fields(call, names, fate, |field| {
         values.push(field.map(|field| field.value.bytes().into_owned()));
-        (field.map(|field| field.deadline)).map_or(Ok(()), |old| fate.apply(edit, name, old))
+        true
     })?;
     call.reply.array(values.len());
     for value in values {

@@ -314,14 +314,15 @@ fn claim_named(call: &mut Call<'_>) -> Replied {
             options.split_off_first();
         }
     }
+    let (entries, bytes) = steps::locate(call, claim.key, ids.into_iter(), |_, id| id)?;
+    let (claimed, _) = claim.apply(call, (&entries, bytes))?;
+    // This comes last, since it takes no memory.
     if last_id > group.last_id {
         let name = call.args[2];
         edit(call, claim.key, None, |edit| {
             books::put_group(edit, name, (last_id, group.read_count))
         })?;
     }
-    let (entries, bytes) = steps::locate(call, claim.key, ids.into_iter(), |_, id| id)?;
-    let (claimed, _) = claim.apply(call, (&entries, bytes))?;
     claim.reply(call, &claimed)
 }
 
