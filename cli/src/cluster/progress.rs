@@ -46,8 +46,19 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
     let lost_before = lost_ranges(&node, if waits { &others } else { &[] });
     let loses_all = status.members.len() == 1 && has_unsaved_keys(&mut node);
     node.ask::<()>(&["DRAIN"])?;
+    if loses_all {
+        outln!(
+            "{} is the last node and has no --snapshot-dir, so its keys are gone",
+            node.address()
+        );
+    }
+    let ending = if loses_all {
+        Ending::Unwell
+    } else {
+        Ending::Well
+    };
     if !waits {
-        return Ok(Ending::Well);
+        return Ok(ending);
     }
     let mut line = Line::new()?;
     let (mut left, mut moved) = (status.primaries(&own), Instant::now());
@@ -82,13 +93,6 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
                 );
                 return Ok(Ending::Unwell);
             }
-            if loses_all {
-                outln!(
-                    "{} has stopped, and its keys are gone: it was the last node, and has no --snapshot-dir",
-                    node.address()
-                );
-                return Ok(Ending::Unwell);
-            }
             // A node that was declared dead has no ranges either.
             let rises = (lost_ranges(&node, &others).into_iter())
                 .filter_map(|(member, count)| count.checked_sub(*lost_before.get(&member)?));
@@ -100,7 +104,7 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
                 return Ok(Ending::Unwell);
             }
             outln!("{} is drained and has stopped", node.address());
-            return Ok(Ending::Well);
+            return Ok(ending);
         }
         if line.wait() {
             return Ok(line.leave("draining"));

@@ -163,10 +163,7 @@ impl Export {
             )));
         }
         // Or the rename would replace a symbolic link, and leave its target outdated.
-        let file = match !is_piped && file.is_symlink() {
-            true => fs::canonicalize(&file).unwrap_or(file),
-            false => file,
-        };
+        let file = if is_piped { file } else { follow_links(file)? };
         let mut aside = file.clone().into_os_string();
         aside.push(format!(".{}.new", std::process::id()));
         let (progress, aside) = (Progress::new(self.rate), Arc::<Path>::from(aside.as_ref()));
@@ -237,6 +234,21 @@ impl Export {
         scan::refuse_swaps(&mut server, |server| read_keys(server, progress, add))?;
         Ok(writer.finish()?)
     }
+}
+
+/// The file that a path leads to, which need not exist.
+fn follow_links(mut path: PathBuf) -> Done<PathBuf> {
+    const LINKS_MAX: usize = 40;
+    for _ in 0..LINKS_MAX {
+        match fs::read_link(&path) {
+            Ok(target) => path = path.parent().unwrap_or(&path).join(target),
+            Err(_) => return Ok(path),
+        }
+    }
+    Err(Failure::Other(format!(
+        "{} is in a loop of symbolic links",
+        path.display()
+    )))
 }
 
 /// Calls `take` with each key and its payload. Large ones come last and one at a time, which bounds the memory here.

@@ -50,10 +50,10 @@ def a_full_server_is_exported_whole(context):
         send_all(link, (("SET", number, "x" * 1_000) for number in range(33_000)))
         send_all(link, (("RPUSH", "large", os.urandom(1_000)) for _ in range(10_000)))
         count = link.ok("DBSIZE")
-        _, older = tempfile.mkstemp()
-        os.symlink(older, f"{older}.link")
-        report = tool(context, server.port, "export", f"{older}.link")
-        require(os.path.getsize(older) > 10_000_000, "the target of the link is outdated")
+        folder = tempfile.mkdtemp()
+        os.symlink("dump.rdb", f"{folder}/link")
+        report = tool(context, server.port, "export", f"{folder}/link")
+        require(os.path.exists(f"{folder}/dump.rdb"), "the link is replaced")
         require(f"exported {count} keys" in report and link.ok("DBSIZE") == count, report)
 
 
