@@ -3,6 +3,7 @@
 import http.client
 import socket
 import sys
+import threading
 import time
 
 from checks import check, still_serves
@@ -190,6 +191,20 @@ def a_subscriber_that_is_behind_is_still_served(context):
             link.ok("PUBLISH", "all", b"x" * 10_000)
         behind.send(encode("PING", "p" * 1_000) * 100 + encode("UNSUBSCRIBE"))
         wait_until(lambda: link.ok("PUBSUB", "NUMSUB", "all")[1] == 0, 3, "its command is executed")
+
+
+@check(timeout=60, shards=(1,), dispatch=("borrow",), only="fulmar")
+def a_pipeline_waits_for_the_messages_that_it_causes(context):
+    with context.serve(pubsub_output_buffer_limit="8mb 0 0") as server, Connection(server.port) as link:
+        link.ok("HELLO", 3)
+        link.call("SUBSCRIBE", "own")
+        commands, left = encode("PUBLISH", "own", b"x" * 1_000) * 30_000, 30_000_000
+        threading.Thread(target=link.socket.sendall, args=(commands,), daemon=True).start()
+        while left > 0:
+            part = link.socket.recv(1 << 16)
+            require(part, f"it is disconnected with {left} bytes left")
+            left -= len(part)
+            time.sleep(0.002)
 
 
 @check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")

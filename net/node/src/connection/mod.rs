@@ -292,6 +292,7 @@ impl Connection {
         self.is_slow =
             dispatcher.detect_slow_client() || self.is_slow && served.stop != Stop::NeedInput;
         self.progress_at = dispatcher.now().time;
+        self.reader.has_executed |= served.consumed > 0;
         served
     }
 
@@ -446,9 +447,17 @@ impl Connection {
 
     /// For a client that sends first, commands are kept unexecuted while they are shorter than their replies
     /// would be, and executed otherwise. So the memory for it is at most twice the minimum.
-    /// Unread messages hold up no command: a subscriber that stays behind would never get its PONG.
     fn more_bytes(&self) -> usize {
-        usize::from(self.reader.writes_first) * self.unparsed_bytes() + self.output.pushed_bytes()
+        usize::from(self.reader.writes_first) * self.unparsed_bytes() + self.passed_bytes()
+    }
+
+    /// The unsent messages that hold up no command.
+    #[inline]
+    fn passed_bytes(&self) -> usize {
+        match self.reader.may_pass_bytes {
+            0 => 0,
+            bytes => bytes.min(self.output.pushed_bytes()),
+        }
     }
 
     /// Whether a client has so many unread replies that its commands have to wait.
@@ -470,6 +479,9 @@ impl Connection {
             self.reader.taken_at = dispatcher.now().time;
         }
         self.check_backlog(dispatcher, pool);
+        // A subscriber that stays behind would never get its PONG. But a pipeline that causes messages must wait for its client.
+        let is_starved = !std::mem::take(&mut self.reader.has_executed);
+        self.reader.may_pass_bytes = usize::from(is_starved) * self.output.pushed_bytes();
         self.reader.writes_first =
             !has_taken && (self.is_slow_reader() || self.output.has_mail_left && self.is_sending());
     }
@@ -640,10 +652,7 @@ impl Connection {
     /// Continues because there is room for replies again.
     #[inline]
     pub(crate) fn resume_after_send(&self) -> Progress {
-        self.resume(|| {
-            let exempt = usize::from(!self.output.has_mail_left) * self.output.pushed_bytes();
-            self.unsent_bytes() < OUTPUT_BYTES_MAX / 2 + exempt && !self.output.is_delayed()
-        })
+        self.resume(|| self.unsent_bytes() < OUTPUT_BYTES_MAX / 2 && !self.output.is_delayed())
     }
 
     /// Continues because another core's reply has come.

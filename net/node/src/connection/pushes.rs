@@ -52,6 +52,7 @@ impl Connection {
     ) -> bool {
         if self.unsent_bytes() == 0 {
             self.output.forget_pushed();
+            self.reader.may_pass_bytes = 0;
         }
         self.limit_pushes(dispatcher);
         let Some(client) =

@@ -37,6 +37,10 @@ pub(super) struct Reader {
     pub(super) has_taken: bool,
     /// The last tick at which it was behind and had done so.
     pub(super) taken_at: Time,
+    /// Some of its commands were executed since the last tick at which it was behind.
+    pub(super) has_executed: bool,
+    /// Its commands may pass so many bytes of unread messages.
+    pub(super) may_pass_bytes: usize,
     /// The client sends commands and reads no replies. It may do so once it has sent all, so its input is still accepted.
     pub(super) writes_first: bool,
     /// Since when the client has left more messages unread than the soft limit allows.
