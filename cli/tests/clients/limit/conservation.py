@@ -205,6 +205,15 @@ def a_full_server_is_drained(context):
         require(link.ok("XLEN", "jobs") == 0, "jobs are left")
 
 
+@check(timeout=30, **ONCE)
+def a_command_with_an_overlong_element_stores_none(context):
+    with context.serve(max_value_size="64KiB") as server, Connection(server.port) as link:
+        for text in ("HSET K a 1 b E", "HSETEX K EX 90 FIELDS 2 a 1 E 2", "SADD K a E", "ZADD K 1 a 2 E", "GEOADD K 1 1 a 2 2 E", "RPUSH K a E",
+                     "XGROUP CREATE K E 0 MKSTREAM"):
+            reply = link.call(*("e" * 70_000 if word == "E" else word for word in text.split()))
+            require(has_error(reply) and link.ok("EXISTS", "K") == 0, f"{text}: {reply}, or the key exists")
+
+
 @check(timeout=60, **ONCE)
 def a_refused_command_has_changed_nothing(context):
     """These commands may use the reserve, which ends in the middle of one of them."""

@@ -57,10 +57,14 @@ fn remove_names(call: &mut Call<'_>, kind: CollectionType, event: KeyEvent) -> R
 
 /// Makes sure that a command with more than `args_max` arguments stores all of its elements or none.
 #[inline]
-fn claim_beyond(call: &mut Call<'_>, args_max: usize) -> Parsed<Claim> {
-    match call.args.len() > args_max {
+pub(super) fn claim_beyond(call: &mut Call<'_>, args_max: usize) -> Parsed<Claim> {
+    if call.args.len() <= args_max {
+        return Ok(Claim::default());
+    }
+    let bytes_max = call.keys.entry(call.args[1]).value_bytes_max();
+    match call.args[2..].iter().all(|arg| arg.len() <= bytes_max) {
         true => call.keys.claim_for([call.args[1]], call.args),
-        false => Ok(Claim::default()),
+        false => Err(CommandError::ValueTooLong),
     }
 }
 

@@ -8,6 +8,7 @@ use fulmar_shard::CollectionType::SortedSet;
 use fulmar_shard::{KeyEvent, Put, ValueSink};
 
 use self::point::Point;
+use super::collections::claim_beyond;
 use super::collections::score::score;
 use super::f80::fixed;
 use crate::arguments::is;
@@ -137,7 +138,7 @@ fn add(call: &mut Call<'_>) -> Replied {
         .iter()
         .map(|[longitude, latitude, _]| Ok(parse_point(longitude, latitude)?.score()));
     let (scores, mut count) = (scores.collect::<Parsed<Vec<_>>>()?, 0);
-    let _claim = call.keys.claim_for([call.args[1]], call.args)?;
+    let _claim = claim_beyond(call, 0)?;
     call.keys
         .entry(call.args[1])
         .edit_collection(SortedSet, KeyEvent::ZAdd, |edit| {

@@ -80,6 +80,10 @@ fn put(call: &mut Call<'_>, creates: bool) -> Replied {
             "BUSYGROUP Consumer Group name already exists",
         ));
     }
+    // Or MKSTREAM would leave an empty stream.
+    if name.len() > call.keys.entry(key).value_bytes_max() {
+        return Err(CommandError::ValueTooLong);
+    }
     edit(
         call,
         key,

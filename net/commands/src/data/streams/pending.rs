@@ -235,7 +235,7 @@ impl<'a> Claim<'a> {
             |edit, (index, &entry)| {
                 match (index == done_count).then(|| claim(edit, entry)) {
                     Some(Ok(is_changed)) => {
-                        (done_count, has_changed) = (index + 1, has_changed | is_changed)
+                        (done_count, has_changed) = (index + 1, has_changed | is_changed);
                     }
                     Some(Err(error)) if !has_changed => return Err(error),
                     _ => {}
