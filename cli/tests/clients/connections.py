@@ -193,6 +193,19 @@ def a_subscriber_that_is_behind_is_still_served(context):
         wait_until(lambda: link.ok("PUBSUB", "NUMSUB", "all")[1] == 0, 3, "its command is executed")
 
 
+@check(timeout=60, shards=(1,), dispatch=("borrow",))
+def a_subscriber_that_stays_behind_gets_through_a_pipeline(context):
+    with context.serve() as server, Connection(server.port) as link, Connection(server.port) as behind:
+        behind.ok("SUBSCRIBE", "all")
+        for _ in range(1_000):
+            link.ok("PUBLISH", "all", b"x" * 10_000)
+        threading.Thread(target=behind.send, args=(PING * 20_000 + encode("UNSUBSCRIBE"),), daemon=True).start()
+        while all(link.ok("PUBLISH", "all", b"x" * 10_000) for _ in range(6)):
+            require(behind.socket.recv(1 << 16), "it is disconnected")
+            time.sleep(0.003)
+        require(link.ok("CLIENT", "LIST").count(b"cmd=unsubscribe") == 1, "it is disconnected")
+
+
 @check(timeout=60, shards=(1,), dispatch=("borrow",), only="fulmar")
 def a_pipeline_waits_for_the_messages_that_it_causes(context):
     with context.serve(pubsub_output_buffer_limit="8mb 0 0") as server, Connection(server.port) as link:

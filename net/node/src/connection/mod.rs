@@ -276,7 +276,7 @@ impl Connection {
                 || self.session.has_pending();
         }
         if self.session.mailbox().is_some_and(|one| one.has_some())
-            && !self.take_pushes(dispatcher, pool)
+            && !self.take_pushes_before(input.len(), dispatcher, pool)
         {
             return Served {
                 consumed: 0,

@@ -22,19 +22,29 @@ const MEMORY_IS_SHORT: &str = "and memory is short";
 
 impl Connection {
     /// Appends messages from other connections to the output. False if the connection is not open.
-    #[inline(never)]
     pub(crate) fn take_pushes(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) -> bool {
+        self.take_pushes_before(self.unparsed_bytes(), dispatcher, pool)
+    }
+
+    /// The same while the session has its input, of so many bytes.
+    #[inline(never)]
+    pub(super) fn take_pushes_before(
+        &mut self,
+        input_bytes: usize,
+        dispatcher: &mut Dispatcher<'_>,
+        pool: &mut Pool,
+    ) -> bool {
         if self.phase == Phase::Open {
             self.renew_user(dispatcher);
             let is_behind = self.copied_pushes_bytes() > dispatcher.memory.few_messages_bytes();
-            self.append_pushes(is_behind, dispatcher, pool);
+            self.append_pushes(is_behind, input_bytes, dispatcher, pool);
         }
         self.phase == Phase::Open
     }
 
     /// To be called at each tick while the client is behind.
     pub(super) fn check_backlog(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
-        if !self.append_pushes(true, dispatcher, pool)
+        if !self.append_pushes(true, self.unparsed_bytes(), dispatcher, pool)
             && dispatcher.process().pushes.memory.is_short()
             && self.has_not_read_for(STALLED_MS, dispatcher.now().time)
             && !self.session.mailbox().is_some_and(Mailbox::summarize)
@@ -47,6 +57,7 @@ impl Connection {
     fn append_pushes(
         &mut self,
         is_behind: bool,
+        input_bytes: usize,
         dispatcher: &mut Dispatcher<'_>,
         pool: &mut Pool,
     ) -> bool {
@@ -65,7 +76,7 @@ impl Connection {
         let few_bytes = dispatcher.memory.few_messages_bytes();
         let is_admitted = if copied + to_copy <= few_bytes {
             true
-        } else if is_behind && self.unparsed_bytes() == 0 && mailbox.has_summary() {
+        } else if is_behind && input_bytes == 0 && mailbox.has_summary() {
             // No command waits for these messages, so they are worth no key.
             dispatcher.process().budget.available() > to_copy.cast_signed()
         } else {
