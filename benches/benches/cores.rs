@@ -16,7 +16,7 @@ use fulmar_benches::memory_backend::{Feed, run};
 use fulmar_cluster::{Range, ShardIndex};
 use fulmar_server::{Config, Dispatch, Eviction, Io, machine};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const KEYS: u32 = 1_000_000;
 /// Requests of a core, which are sent again and again.

@@ -16,7 +16,7 @@ use fulmar_engine::{Expiry, Time};
 use hashbrown::HashMap;
 use lru::LruCache;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Keys of a pipeline or an MGET.
 const BATCH: usize = 16;

@@ -9,7 +9,7 @@ use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use fulmar_benches::{VALUE, empty, filled, items_count, with_key};
 use fulmar_engine::{Database, Expiry, Time};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 fn calls(criterion: &mut Criterion) {
     let items = items_count(1_000_000);

@@ -9,7 +9,7 @@ use std::collections::BinaryHeap;
 use fulmar_benches::{VALUE, empty_with, items_count, with_key};
 use fulmar_engine::{Eviction, Expiry, Shadows, Time};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The number of requests for each item that fits into the cache.
 const TURNS: usize = 20;

@@ -15,7 +15,7 @@ use fulmar_engine::{
     VALUE_BYTES_MAX,
 };
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::pauses::{Calls, Rounds};
 

@@ -10,7 +10,7 @@ use std::time::Instant;
 use fulmar_benches::{empty, empty_with, items_count, key_bytes, key_of};
 use fulmar_engine::{Cache, Database, Eviction, Expiry, Time};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Lengths of values in bytes, each with its weight.
 type Mix = &'static [(usize, u32)];

@@ -14,7 +14,7 @@ use fulmar_engine::{Config, KeyHasher, Time};
 use fulmar_protocol::resp::{Decoded, Decoder, Encoder, RespVersion, Slices};
 use fulmar_shard::{Now, Placement, RangeOf, Shard, Single};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const KEYS_COUNT: u32 = 1_000_000;
 const VALUE: &[u8] = &[b'v'; 32];

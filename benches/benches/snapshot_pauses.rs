@@ -13,7 +13,7 @@ use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::{Now, Placement, RangeOf, Shard, Single};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::pauses::Rounds;
 

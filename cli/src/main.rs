@@ -299,7 +299,7 @@ fn greeting(server: &Server) -> String {
         size::Size(summary.memory_bytes_max),
         size::Size(summary.base_bytes_max),
     );
-    let resp = Some(summary.resp).filter(|_| summary.resp_tls != Some(summary.resp));
+    let resp = (summary.resp_tls != Some(summary.resp)).then_some(summary.resp);
     let http = summary.http.filter(|_| summary.http_tls != summary.http);
     let port = |address: Option<SocketAddr>| address.map(|address| address.port());
     let memcached = &summary.memcached;

@@ -83,8 +83,7 @@ pub fn describe(flag: &Arg) -> [String; 3] {
 /// A flag's environment variable, if it has one.
 pub fn variable(flag: &Arg) -> String {
     flag.get_env()
-        .map(|name| format!("`{}`", name.display()))
-        .unwrap_or_default()
+        .map_or_default(|name| format!("`{}`", name.display()))
 }
 
 /// A table of flags; nothing if there are none.

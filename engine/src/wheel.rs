@@ -144,8 +144,8 @@ impl Wheel {
                 return Some((level, slot));
             }
         }
-        for level in 0..LEVELS_COUNT {
-            for (word, &bits) in self.occupied[level].iter().enumerate() {
+        for (level, words) in self.occupied.iter().enumerate() {
+            for (word, &bits) in words.iter().enumerate() {
                 if bits != 0 {
                     return Some((level, word * 64 + bits.trailing_zeros() as usize));
                 }

@@ -6,7 +6,7 @@ use crate::units::{grouped, nanos};
 use crate::wire::{Operation, Protocol, Requests, Ttl, put_words};
 use crate::workload::{Collections, KEY_BYTES_MAX, KeyChooser, KeyFormat, Rate, Type, Values};
 use fulmar::login::Login;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -292,7 +292,7 @@ impl OperationChooser {
     }
 
     /// Draws the operation of one request.
-    pub(crate) fn choose(self, rng: &mut impl Rng) -> Operation {
+    pub(crate) fn choose(self, rng: &mut impl RngExt) -> Operation {
         match u64::from(rng.random::<u32>()) {
             drawn if drawn < self.set_below => Operation::Set,
             drawn if drawn < self.get_below => Operation::Get,

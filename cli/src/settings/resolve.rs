@@ -268,7 +268,7 @@ impl Settings {
             password: self.password()?,
             memory_max: self.max_memory,
             parameters: self.parameters()?,
-            eviction: self.eviction.map(Eviction::from).unwrap_or_default(),
+            eviction: self.eviction.map_or_default(Eviction::from),
             named: (by_name(self).into_iter())
                 .filter_map(|(name, value)| (!value.is_null()).then_some(name))
                 .collect(),

@@ -56,9 +56,9 @@ impl Usage {
     }
 
     pub(crate) fn move_reserve(&self, share: ShareId, change: impl Fn(usize) -> usize) {
-        let _ = self.0[share.index()]
+        self.0[share.index()]
             .reserve_start
-            .fetch_update(Relaxed, Relaxed, |bytes| Some(change(bytes)));
+            .update(Relaxed, Relaxed, change);
     }
 
     pub(crate) fn add_strays(&self, share: ShareId, kind: Strays, bytes: isize) {

@@ -268,7 +268,7 @@ impl KeyEventClasses {
     #[must_use]
     pub fn channels_of(self, event: KeyEvent) -> [bool; 2] {
         let is_told = self.has(event.class());
-        [b'K', b'E'].map(|form| is_told && self.has(form))
+        b"KE".map(|form| is_told && self.has(form))
     }
 }
 

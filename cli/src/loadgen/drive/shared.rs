@@ -90,7 +90,7 @@ impl Budget {
         let part = |left: u64| (left / (4 * self.threads)).clamp(1, CLAIM_MAX).min(left);
         let taken = self
             .left
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
                 (left > 0).then(|| left - part(left))
             });
         taken.map_or(0, part)

@@ -78,7 +78,7 @@ impl Requests {
     fn resp(keys: KeyFormat, ttl: Option<Ttl>) -> Self {
         let key_bytes = keys.key_bytes();
         let arguments = if ttl.is_some() { 5 } else { 3 };
-        let after_value = format!("\r\n{}", ttl.map(Ttl::resp_arguments).unwrap_or_default());
+        let after_value = format!("\r\n{}", ttl.map_or_default(Ttl::resp_arguments));
         Self {
             protocol: Protocol::Resp,
             keys,

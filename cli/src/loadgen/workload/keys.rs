@@ -5,7 +5,7 @@
 //! the key space and each rank keeps its exact frequency.
 
 use super::zipf::Zipf;
-use rand::Rng;
+use rand::RngExt;
 
 /// Text before the number, cut short when the width leaves no room for all of it.
 const PREFIX: &[u8] = b"key:";
@@ -97,7 +97,7 @@ impl KeyChooser {
     }
 
     /// Draws the key of one request, `at_ns` nanoseconds into the load.
-    pub(crate) fn choose(&self, at_ns: u64, rng: &mut impl Rng) -> u64 {
+    pub(crate) fn choose(&self, at_ns: u64, rng: &mut impl RngExt) -> u64 {
         if let Some(hot) = &self.hot
             && rng.random::<f64>() < hot.share
         {

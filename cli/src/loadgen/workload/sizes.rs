@@ -172,7 +172,7 @@ fn round(size: f64) -> u64 {
 mod tests {
     use super::{VALUE_BYTES_MAX, ValueSizes};
     use rand::rngs::SmallRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     fn samples(spec: &str) -> Vec<u64> {
         let sizes = ValueSizes::parse(spec).expect("a spec");

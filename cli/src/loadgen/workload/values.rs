@@ -7,7 +7,7 @@
 //! escaping in JSON. Writing is two copies, checking two compares, neither allocates.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::mix;
 use super::sizes::{VALUE_BYTES_MAX, ValueSizes};

@@ -4,7 +4,7 @@
 //! G. Derflinger, "Rejection-inversion to generate variates from monotone discrete
 //! distributions", ACM TOMACS 6(3), 1996. On average fewer than 1.2 draws are needed.
 
-use rand::Rng;
+use rand::RngExt;
 
 /// A sampler for one `n` and `theta`.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ impl Zipf {
     }
 
     /// Draws a rank in `1..=count`.
-    pub(crate) fn sample(&self, rng: &mut impl Rng) -> u64 {
+    pub(crate) fn sample(&self, rng: &mut impl RngExt) -> u64 {
         loop {
             let uniform: f64 = rng.random();
             let area = self.integral_last + uniform * (self.integral_first - self.integral_last);

@@ -103,8 +103,8 @@ impl Cache {
         let handle = self
             .index
             .find(&self.slab, found.range, found.hash, is_it)?;
-        Some((handle, self.item(handle).stub()?))
-            .filter(|_| !self.slab.meta(handle).has(Meta::LEASED))
+        let stub = self.item(handle).stub()?;
+        (!self.slab.meta(handle).has(Meta::LEASED)).then_some((handle, stub))
     }
 
     fn repoint_stub(&mut self, handle: Handle, Found { range, hash, .. }: Found, moved: Stub) {

@@ -48,10 +48,7 @@ impl Cache {
     /// All zeros without flash.
     #[inline]
     pub fn flash_stats(&self) -> FlashStats {
-        self.flash
-            .as_ref()
-            .map(|tier| tier.stats)
-            .unwrap_or_default()
+        self.flash.as_ref().map_or_default(|tier| tier.stats)
     }
 
     /// Adds to [`FlashStats::memory_written_bytes`]. The caller counts writes, so that they cost nothing without flash.

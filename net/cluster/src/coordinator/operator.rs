@@ -51,7 +51,7 @@ impl OperatorRequests {
     }
 
     fn moves(&self) -> Moves {
-        self.newest.map(|newest| newest.moves).unwrap_or_default()
+        self.newest.map_or_default(|newest| newest.moves)
     }
 
     fn next_primaries(&self, now: Time) -> impl Iterator<Item = NodeId> {

@@ -195,13 +195,13 @@ impl Envelope {
         }
         let [has_cluster, has_target, has_target_incarnation, has_branch] = Field::read(input)?;
         let envelope = Self {
-            cluster: Some(Field::read(input)?).filter(|_| has_cluster),
+            cluster: has_cluster.then_some(Field::read(input)?),
             from: Field::read(input)?,
             from_incarnation: Field::read(input)?,
-            to: Some(Field::read(input)?).filter(|_| has_target),
-            to_incarnation: Some(Field::read(input)?).filter(|_| has_target_incarnation),
+            to: has_target.then_some(Field::read(input)?),
+            to_incarnation: has_target_incarnation.then_some(Field::read(input)?),
             epoch: Field::read(input)?,
-            branch: Some(Field::read(input)?).filter(|_| has_branch),
+            branch: has_branch.then_some(Field::read(input)?),
             message: Field::read(input)?,
         };
         if !input.is_empty() {
@@ -437,7 +437,7 @@ impl Field for Accused {
         let id = Field::read(input)?;
         let incarnation = Field::read(input)?;
         let is_restarted = bool::read(input)?;
-        let restarted = Some(Field::read(input)?).filter(|_| is_restarted);
+        let restarted = is_restarted.then_some(Field::read(input)?);
         Ok(Self {
             id,
             incarnation,

@@ -5,9 +5,7 @@
 //! the circle in the order of their indices, not at hashes, since slots are hashes of keys already. So
 //! neighbouring ranges prefer the same nodes, and the map has few, long runs.
 
-use std::io::Cursor;
-
-use murmur3::murmur3_x64_128;
+use murmur3::murmur3_x64_128_of_slice;
 
 use crate::{Member, RANGES_COUNT, Range};
 
@@ -72,6 +70,5 @@ fn point(node: u64, number: u32) -> u64 {
     let mut bytes = [0; 12];
     bytes[..8].copy_from_slice(&node.to_le_bytes());
     bytes[8..].copy_from_slice(&number.to_le_bytes());
-    let hash = murmur3_x64_128(&mut Cursor::new(bytes), 0).expect("reading memory cannot fail");
-    (hash >> u64::BITS) as u64
+    (murmur3_x64_128_of_slice(&bytes, 0) >> u64::BITS) as u64
 }

@@ -63,8 +63,8 @@ struct Filed {
     number: u64,
     at: Time,
     /// The ranges of its keys, each with its last write then. A cancelled write has none.
-    writes: SmallVec<[(Range, Seq); 1]>,
-    reply: SmallVec<[u8; 24]>,
+    writes: SmallVec<(Range, Seq), 1>,
+    reply: SmallVec<u8, 24>,
     is_idempotent: bool,
     /// A failover may have lost the write, which is idempotent.
     is_repeatable: bool,
@@ -265,7 +265,7 @@ impl Receipts {
         {
             filed.writes.push(write);
             if filed.reply.is_empty() && reply.len() <= RECEIPT_REPLY_BYTES_MAX {
-                filed.reply = SmallVec::from_slice(reply);
+                filed.reply = SmallVec::from(reply);
             }
         }
         self.bytes = self.bytes + filed.bytes() - bytes_before;

@@ -142,8 +142,7 @@ mod tests {
     use crate::{Range, Time};
 
     fn hash(key: &[u8]) -> u64 {
-        u64::from(murmur3::murmur3_32(&mut &*key, 0).expect("a slice"))
-            .wrapping_mul(0x9E37_79B9_7F4A_7C15)
+        u64::from(murmur3::murmur3_32_of_slice(key, 0)).wrapping_mul(0x9E37_79B9_7F4A_7C15)
     }
 
     fn read(touches: &mut Touches, key: &[u8]) {

@@ -43,8 +43,7 @@ impl Gate for Credentials {
 
     fn name(&self, header: Option<&[u8]>) -> Vec<u8> {
         self.user(header)
-            .map(|user| user.name().to_vec())
-            .unwrap_or_default()
+            .map_or_default(|user| user.name().to_vec())
     }
 
     /// What stands before a colon may be half of a password, unless it is the name of a user.

@@ -36,8 +36,8 @@ impl Rate {
             now.0 * NS_PER_MS,
             (amount as u64).saturating_mul(1_000 * NS_PER_MS) / self.per_second,
         );
-        let later = |until: u64| Some(until.max(now).saturating_add(cost).min(now + DELAY_NS_MAX));
-        let (Ok(before) | Err(before)) = self.busy_until.fetch_update(Relaxed, Relaxed, later);
+        let later = |until: u64| until.max(now).saturating_add(cost).min(now + DELAY_NS_MAX);
+        let before = self.busy_until.update(Relaxed, Relaxed, later);
         Time(before.saturating_sub(BURST_NS).div_ceil(NS_PER_MS))
     }
 }

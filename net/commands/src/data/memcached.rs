@@ -333,7 +333,7 @@ fn update(
             entry.set_head(
                 expiry,
                 head.attributes,
-                Some(event).filter(|_| !head.attributes.is_hidden()),
+                (!head.attributes.is_hidden()).then_some(event),
             )?;
         }
         None if head.attributes == old.attributes => {}
@@ -679,7 +679,7 @@ fn increment(call: &mut Call<'_>) -> Replied {
     };
     let (mut digits, event) = (
         itoa::Buffer::new(),
-        Some(KeyEvent::IncrBy).filter(|_| !attributes.is_hidden()),
+        (!attributes.is_hidden()).then_some(KeyEvent::IncrBy),
     );
     let text = digits.format(number).as_bytes();
     entry.store_item(Content::Bytes(text), (expiry, attributes), event)?;

@@ -240,7 +240,7 @@ fn mset_ex(call: &mut Call<'_>) -> Replied {
         } else if is(option, b"KEEPTTL") && time.is_none() {
             keeps = true;
         } else {
-            time = Some(time_option(option, time, &mut options)?).filter(|_| !keeps);
+            time = (!keeps).then_some(time_option(option, time, &mut options)?);
             time.ok_or(CommandError::Syntax)?;
         }
     }

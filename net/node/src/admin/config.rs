@@ -279,7 +279,7 @@ pub(super) fn set(pairs: &[&[u8]], node: &mut NodeHandle<'_, '_>) -> Result<(), 
     let config = node.config();
     let mut seen = Vec::new();
     let (mut changes, mut kept) = (Vec::new(), Vec::new());
-    for pair in pairs.chunks_exact(2) {
+    for pair in pairs.as_chunks::<2>().0 {
         let (name, value) = (pair[0], pair[1]);
         let parameter = Parameter::find(name).ok_or_else(|| CommandError::config_unknown(name))?;
         if seen.contains(&parameter) {

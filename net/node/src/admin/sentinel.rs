@@ -101,9 +101,7 @@ pub(super) fn answer(
     };
     let replicas = Vec::from_iter(others.iter().filter(|one| one.is_replica));
     let shared = node.process().cluster.as_ref();
-    let sentinels = shared
-        .map(|shared| lock(&shared.sentinels).clone())
-        .unwrap_or_default();
+    let sentinels = shared.map_or_default(|shared| lock(&shared.sentinels).clone());
     let names = config.sentinel_names.iter();
     let names: Vec<_> = names
         .filter(|one| name.is_none_or(|name| name == one.as_bytes()))

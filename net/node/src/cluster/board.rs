@@ -110,12 +110,8 @@ impl Work {
         };
         match self {
             Self::Install(topology) => {
-                let counts = |shard: &Shard| {
-                    shard
-                        .replication()
-                        .map(Replication::counts)
-                        .unwrap_or_default()
-                };
+                let counts =
+                    |shard: &Shard| shard.replication().map_or_default(Replication::counts);
                 let before = counts(shard);
                 if let Some(replication) = shard.replication() {
                     replication.count_unsaved(Some(topology), &mut outcome.given_up);

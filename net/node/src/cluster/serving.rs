@@ -84,9 +84,8 @@ impl ServingLease {
 
     /// Does not undo a suspension: the stall may have come after the control thread made up its mind.
     pub(crate) fn set(&self, serving: Serving) {
-        let _ = (self.state).fetch_update(SeqCst, SeqCst, |state| {
-            Some(state & STALLED | serving as u8)
-        });
+        self.state
+            .update(SeqCst, SeqCst, |state| state & STALLED | serving as u8);
     }
 
     pub(crate) fn renew(&self, now: Time) {

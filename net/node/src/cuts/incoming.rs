@@ -266,7 +266,7 @@ impl IncomingCuts {
         if is_too_much {
             return false;
         }
-        let queues: SmallVec<[_; 4]> = tokens
+        let queues: SmallVec<_, 4> = tokens
             .held()
             .map(|shard| (shard, self.take_queue(&mut state, shard)))
             .collect();

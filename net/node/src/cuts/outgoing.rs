@@ -105,7 +105,7 @@ struct Stream {
 #[derive(Default)]
 pub(crate) struct Pressure {
     /// The followers for which writers wait if they lag.
-    pub(crate) awaited: SmallVec<[NodeId; 4]>,
+    pub(crate) awaited: SmallVec<NodeId, 4>,
     /// One of them lacks so much that it would soon not fit into a cut.
     pub(crate) is_urgent: bool,
     pub(crate) wants_cut: bool,
@@ -281,7 +281,7 @@ fn coverage_of<'s>(parts: impl Iterator<Item = Option<&'s Stream>> + Clone) -> O
     all.map(|one| one.unwrap_or(Coverage::CatchingUp)).max()
 }
 
-fn cores_of(node: NodeId, replication: &Replication) -> SmallVec<[Address; 4]> {
+fn cores_of(node: NodeId, replication: &Replication) -> SmallVec<Address, 4> {
     replication
         .followers()
         .filter(|to| to.core.node == node)
@@ -344,13 +344,13 @@ impl Stream {
 #[derive(Default)]
 pub(crate) struct CutLeader {
     /// The followers that get the open cut; `None` if none is open.
-    included: Option<SmallVec<[NodeId; 4]>>,
+    included: Option<SmallVec<NodeId, 4>>,
     /// A follower was left out of the last cut.
     is_owed: bool,
     /// The shards that close the open cut themselves.
     active: Vec<ShardIndex>,
     /// The included and the awaited followers, as all shards know them. They are told again when that changes, and at `tells_all_at`.
-    told: [SmallVec<[NodeId; 4]>; 2],
+    told: [SmallVec<NodeId, 4>; 2],
     tells_all_at: Time,
     /// The followers that hold back their last cut.
     held: BTreeMap<NodeId, Coverage>,
@@ -410,12 +410,12 @@ impl CutLeader {
         {
             return;
         }
-        let mut flows = SmallVec::<[(NodeId, Flow); 16]>::new();
+        let mut flows = SmallVec::<(NodeId, Flow), 16>::new();
         cuts.for_each_stream(false, |node, stream| flows.push((node, stream.flow)));
         flows.sort_unstable_by_key(|&(node, _)| node);
         self.held
             .retain(|node, _| flows.iter().any(|(one, _)| one == node));
-        let (mut included, mut awaited) = (SmallVec::new(), SmallVec::<[NodeId; 4]>::new());
+        let (mut included, mut awaited) = (SmallVec::new(), SmallVec::<NodeId, 4>::new());
         self.is_owed = false;
         for all in flows.chunk_by(|one, next| one.0 == next.0) {
             let (node, flows) = (all[0].0, || all.iter().map(|(_, flow)| flow));
@@ -468,7 +468,7 @@ impl CutLeader {
         let Some(included) = self.included.take_if(|_| cuts.open_count.load(SeqCst) == 0) else {
             return;
         };
-        let mut parts: SmallVec<[_; 16]> = self
+        let mut parts: SmallVec<_, 16> = self
             .active
             .iter()
             .map(|shard| lock(&cuts.parts[shard.index()].state))

@@ -42,7 +42,7 @@ const MISSING_COPIES: &str = "CLUSTERDOWN The nodes with this key's confirmed wr
                               set its share without CONFIRM, and then with it again";
 
 /// The ranges in which a request uses such keys, and since which epoch their shares have that rule.
-pub(crate) type ConfirmedRanges = SmallVec<[(Range, u64); 1]>;
+pub(crate) type ConfirmedRanges = SmallVec<(Range, u64), 1>;
 
 pub(crate) struct UnconfirmedReply {
     pub(crate) destination: Destination,
@@ -149,7 +149,7 @@ pub(crate) fn admit_confirmed(
     process: &Process,
 ) -> Result<(), CommandError> {
     if ranges.len() >= Range::all().count() {
-        ranges.retain(|&mut (range, _)| {
+        ranges.retain(|&(range, _)| {
             let home = process.homes.home(range);
             tokens.holds(home)
                 && tokens
@@ -159,7 +159,7 @@ pub(crate) fn admit_confirmed(
         });
     }
     // A script that will be refused may not have taken the shards of its keys.
-    ranges.retain(|&mut (range, _)| tokens.holds(process.homes.home(range)));
+    ranges.retain(|&(range, _)| tokens.holds(process.homes.home(range)));
     let admitted = ranges.iter().try_for_each(|&(range, since)| {
         match tokens.shard(process.homes.home(range)).replication_mut() {
             Some(replication) if !lacks_quorum(process) => {
@@ -194,7 +194,7 @@ impl Dispatcher<'_> {
         named: &ConfirmedRanges,
         tokens: &mut Tokens<'_>,
     ) -> Option<Arc<Confirmation>> {
-        let mut ranges: SmallVec<[Range; 4]> = named.iter().map(|one| one.0).collect();
+        let mut ranges: SmallVec<Range, 4> = named.iter().map(|one| one.0).collect();
         tokens.for_each(|shard| ranges.extend(shard.scripted_ranges.drain(..)));
         let confirmation = (!ranges.is_empty()).then(|| Confirmation::new(self.own))?;
         ranges.sort_unstable();

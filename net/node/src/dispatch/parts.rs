@@ -107,7 +107,7 @@ impl<'n> Dispatcher<'n> {
         index: ShardIndex,
         tokens: &mut Tokens<'n>,
     ) -> Attempt {
-        let mut keys = SmallVec::<[Key<'_>; PREFETCH_KEYS_MAX]>::new();
+        let mut keys = SmallVec::<Key<'_>, PREFETCH_KEYS_MAX>::new();
         for (spec, args, key) in split.commands_of(index) {
             // A string may go to flash before the second round, which can't wait.
             if self.disk.is_some()

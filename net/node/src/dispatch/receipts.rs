@@ -20,7 +20,7 @@ use crate::wire::replies::Replies;
 /// A receipt that lacks only its reply.
 pub(crate) struct DueReceipt {
     id: WriteId,
-    ranges: SmallVec<[(ShardIndex, Range); 2]>,
+    ranges: SmallVec<(ShardIndex, Range), 2>,
     is_idempotent: bool,
 }
 

@@ -115,8 +115,7 @@ impl OpenedFlash {
                 file_bytes: config.bytes_max,
                 saved: saved
                     .filter(|&(id, _)| id == header.id)
-                    .map(|(_, figures)| figures)
-                    .unwrap_or_default(),
+                    .map_or_default(|(_, figures)| figures),
                 random: host.random(),
                 is_rationed: config.write_limit.is_some(),
                 caches_count: all.shards.into(),
@@ -238,8 +237,8 @@ impl FlashFile {
                 .and_then(|bytes| (bytes.saturating_mul(ms) / 1_000).try_into().ok())
                 .unwrap_or(i64::MAX)
         };
-        let (Ok(left) | Err(left)) = log.credit.fetch_update(Relaxed, Relaxed, |left| {
-            Some(left.saturating_add(bytes_in(ms)).min(bytes_in(BURST_MS)))
+        let left = log.credit.update(Relaxed, Relaxed, |left| {
+            left.saturating_add(bytes_in(ms)).min(bytes_in(BURST_MS))
         });
         if stats.skipped > before.skipped
             && left > 0

@@ -159,7 +159,7 @@ impl Overview {
             .as_ref()
             .and_then(|shared| shared.views.current());
         own.nodes.push(NodeLine {
-            node: view.map(|view| view.own().to_string()).unwrap_or_default(),
+            node: view.map_or_default(|view| view.own().to_string()),
             requests: own.latest.1[0],
             used_bytes: own.latest.1[4],
             limit_bytes: own.limit_bytes,

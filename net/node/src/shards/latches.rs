@@ -217,7 +217,7 @@ impl Latches {
         match latch
             .state
             .0
-            .fetch_update(Relaxed, Relaxed, replace)
+            .try_update(Relaxed, Relaxed, replace)
             .map(|state| state & HOLDER)
         {
             Ok(0) if first != 0 => self.signal(Taker(first)),

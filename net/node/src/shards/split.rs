@@ -83,9 +83,9 @@ struct Command {
 
 struct Part {
     shard: ShardIndex,
-    commands: SmallVec<[usize; 4]>,
+    commands: SmallVec<usize, 4>,
     /// The replies, and where each ends.
-    output: Mutex<(Replies, SmallVec<[usize; 4]>)>,
+    output: Mutex<(Replies, SmallVec<usize, 4>)>,
 }
 
 impl Split {
@@ -166,7 +166,7 @@ impl Split {
     pub(crate) fn commands_of(
         &self,
         shard: ShardIndex,
-    ) -> impl Iterator<Item = (&'static CommandSpec, SmallVec<[&[u8]; 6]>, Key<'_>)> {
+    ) -> impl Iterator<Item = (&'static CommandSpec, SmallVec<&[u8], 6>, Key<'_>)> {
         self.parts[self.part_of(shard)]
             .commands
             .iter()

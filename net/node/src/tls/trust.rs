@@ -197,7 +197,7 @@ pub(super) fn public_key(certificate: &Certificate) -> Option<Vec<u8>> {
 /// An algorithm's identifier as rustls has it: without the header of its sequence.
 fn identifier(algorithm: &AlgorithmIdentifierOwned) -> Vec<u8> {
     let sequence = Any::encode_from(algorithm);
-    sequence.map(|any| any.value().to_vec()).unwrap_or_default()
+    sequence.map_or_default(|any| any.value().to_vec())
 }
 
 fn is_signature_of(

@@ -11,9 +11,9 @@ const INLINE_ARGS_MAX: usize = 5;
 /// The arguments and streamed values of a command.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
-    bytes: SmallVec<[u8; INLINE_BYTES_MAX]>,
+    bytes: SmallVec<u8, INLINE_BYTES_MAX>,
     /// The end of each argument in `bytes`.
-    ends: SmallVec<[usize; INLINE_ARGS_MAX]>,
+    ends: SmallVec<usize, INLINE_ARGS_MAX>,
     staged: Vec<StagedArgument>,
     /// The streamed values, one per entry of `staged`.
     pub(crate) chains: Vec<Option<StagedChain>>,
@@ -43,8 +43,8 @@ impl Pending {
         debug_assert_eq!(self.count(), 0);
         let bytes_count = args.iter().map(|arg| arg.len()).sum();
         if bytes_count <= INLINE_BYTES_MAX && args.len() <= INLINE_ARGS_MAX {
-            self.bytes = SmallVec::from_buf_and_len([0; INLINE_BYTES_MAX], bytes_count);
-            self.ends = SmallVec::from_buf_and_len([0; INLINE_ARGS_MAX], args.len());
+            self.bytes = SmallVec::inline_with_length([0; INLINE_BYTES_MAX], bytes_count);
+            self.ends = SmallVec::inline_with_length([0; INLINE_ARGS_MAX], args.len());
         } else {
             *self = Self::joined(vec![0; bytes_count], vec![0; args.len()]);
         }

@@ -15,7 +15,7 @@ use super::request::Persistence;
 /// The most header lines of a request.
 const HEADERS_COUNT_MAX: usize = 64;
 
-type OptionHeaders<'a> = SmallVec<[(&'a str, &'a [u8]); 2]>;
+type OptionHeaders<'a> = SmallVec<(&'a str, &'a [u8]), 2>;
 
 /// Finds the end of a head as it arrives, and looks at each byte once.
 #[derive(Clone, Copy, Debug, Default)]

@@ -78,8 +78,7 @@ fn refusal(
 ) -> Result<Option<String>, Stop> {
     let name = args
         .first()
-        .map(|name| name.to_ascii_lowercase())
-        .unwrap_or_default();
+        .map_or_default(|name| name.to_ascii_lowercase());
     if is_http(&name) {
         return Err(Stop::Wrong(WireError::CrossProtocol));
     }

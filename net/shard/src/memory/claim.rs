@@ -70,7 +70,7 @@ impl Budget {
     /// or is [settled](Claim::settle_credit).
     pub(super) fn take_credit(&self, place: usize, bytes: usize) -> bool {
         let is_taken = self.credits[place]
-            .fetch_update(Relaxed, Relaxed, |credit| credit.checked_sub(bytes))
+            .try_update(Relaxed, Relaxed, |credit| credit.checked_sub(bytes))
             .is_ok();
         if is_taken {
             self.claimed.fetch_add(bytes, Relaxed);

@@ -571,7 +571,7 @@ impl Budget {
         let take_turn = |last| (now.0 >= last + interval_ms).then_some(now.0);
         let has_turn = self
             .leased_late_at
-            .fetch_update(Relaxed, Relaxed, take_turn)
+            .try_update(Relaxed, Relaxed, take_turn)
             .is_ok();
         if has_turn {
             self.late_read_since.store(u64::MAX, Relaxed);

@@ -225,11 +225,8 @@ impl Budget {
         let due = (self.available() + bytes.cast_signed() - WORKING_BYTES)
             .max(0)
             .unsigned_abs();
-        let repay = |deferred: usize| Some(deferred.saturating_sub(due));
-        let repaid = self
-            .deferred
-            .fetch_update(Relaxed, Relaxed, repay)
-            .map_or(0, |deferred| deferred.min(due));
+        let repay = |deferred: usize| deferred.saturating_sub(due);
+        let repaid = self.deferred.update(Relaxed, Relaxed, repay).min(due);
         self.free
             .fetch_add(bytes.cast_signed() - repaid.cast_signed(), Relaxed);
         has_gathered || bytes > 0
@@ -268,7 +265,7 @@ impl Budget {
             (taken <= above).then(|| free - taken.cast_signed())
         };
         self.free
-            .fetch_update(Relaxed, Relaxed, take)
+            .try_update(Relaxed, Relaxed, take)
             .map_or(0, |_| taken)
     }
 

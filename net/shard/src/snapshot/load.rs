@@ -455,7 +455,7 @@ impl Shard {
         let is_restored =
             |&range: &Range| self.replication().is_some_and(|one| one.is_restored(range));
         let ranges = Range::all().filter(is_restored).collect();
-        let [asked, due] = summary.map(Summary::flush_unix_ms).unwrap_or_default();
+        let [asked, due] = summary.map_or_default(Summary::flush_unix_ms);
         self.delayed_flush = DelayedFlush {
             asked_unix_ms: asked.unwrap_or(0),
             at: due.map(|unix_ms| time_of(unix_ms, now)),

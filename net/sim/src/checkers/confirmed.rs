@@ -27,10 +27,7 @@ pub(crate) type Shown = (u64, u64);
 impl Confirmed {
     /// To be called before a command is sent.
     pub(crate) fn shown(&self, key: &str) -> Shown {
-        self.0
-            .get(key)
-            .map(|counter| counter.shown)
-            .unwrap_or_default()
+        self.0.get(key).map_or_default(|counter| counter.shown)
     }
 
     pub(crate) fn check(

@@ -49,8 +49,7 @@ impl Losses {
                 shard.cache(),
                 shard
                     .replication()
-                    .map(|one| one.complete_ranges())
-                    .unwrap_or_default(),
+                    .map_or_default(|one| one.complete_ranges()),
             );
             let is_here = |key: &String| {
                 let range = Range::of(key.as_bytes());

@@ -131,10 +131,7 @@ fn parse_box([width, height, unit]: [&[u8]; 3]) -> Parsed<(Shape, f64)> {
 fn member_of(set: Option<&Collection<'_>>, name: &[u8]) -> Parsed<(Point, bool)> {
     let missing = CommandError::Other("could not decode requested zset member");
     let member = set.map(|set| set.get(name).ok_or(missing)).transpose()?;
-    Ok((
-        member.map(|one| Point::of(one.score())).unwrap_or_default(),
-        true,
-    ))
+    Ok((member.map_or_default(|one| Point::of(one.score())), true))
 }
 
 impl<'a> Search<'a> {

@@ -8,7 +8,7 @@ const KEYS_MAX: usize = 64;
 /// Their hashes, followed by those of the last read until it has returned data.
 #[derive(Default)]
 pub(super) struct ReadKeys {
-    hashes: SmallVec<[u64; 4]>,
+    hashes: SmallVec<u64, 4>,
     kept_count: usize,
 }
 

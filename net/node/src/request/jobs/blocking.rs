@@ -56,7 +56,7 @@ pub(crate) struct Blocked {
     alarm: Alarm,
     /// What its runs were made for; `None`: they must be made.
     cluster: Option<ClusterState>,
-    runs: SmallVec<[Run; 1]>,
+    runs: SmallVec<Run, 1>,
     /// All its runs have found nothing. Until then a timeout would claim what is not known.
     has_waited: bool,
     /// It may have an element to take, but writes wait for a replica. Its timeout does not count meanwhile.
@@ -71,7 +71,7 @@ pub(crate) struct Blocked {
 
 struct Run {
     /// The positions of its keys among the arguments.
-    keys: SmallVec<[usize; 4]>,
+    keys: SmallVec<usize, 4>,
     held: Held,
     state: State,
 }
@@ -464,7 +464,7 @@ impl Blocked {
             return;
         }
         let (keys, mut earlier) = (self.blocking.keys.clone(), std::mem::take(&mut self.runs));
-        let mut add = |keys: SmallVec<[usize; 4]>| {
+        let mut add = |keys: SmallVec<usize, 4>| {
             let same = earlier.iter_mut().find(|run| run.keys == keys);
             let held = same.map_or(Held::Nowhere, |run| {
                 std::mem::replace(&mut run.held, Held::Nowhere)
