@@ -501,8 +501,10 @@ mod tests {
             pushes.place(mailbox, 0, ConnectionId::new(1, 0));
         }
         let text = "x".repeat(1_000);
-        while pushes.memory.mailbox_bytes_max(false) == usize::MAX {
+        // Up to just below the part that is kept for small mailboxes.
+        while pushes.memory.bytes() < (5 << 20) - 10_000 {
             pushes.send(&behind, push(&pushes, &text));
+            assert!(!behind.is_overfull());
         }
         for _ in 0..100 {
             pushes.send(&subscriber, push(&pushes, &text));
