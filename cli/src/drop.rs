@@ -14,7 +14,7 @@ use crate::tool::{Ending, Target};
 /// One for each percent.
 const PARTS_COUNT: u64 = 100;
 /// A part ends by itself if it makes no progress.
-const PART_MAX: Duration = Duration::from_secs(3_600);
+const PART_MAX: Duration = Duration::from_hours(1);
 
 #[derive(Args)]
 pub(crate) struct Arguments {

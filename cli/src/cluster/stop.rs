@@ -15,7 +15,7 @@ const ATTEMPTS_COUNT: usize = 5;
 /// How long each attempt waits for a node that steps down or has stalled to join again and merge its writes.
 const STEP_DOWN_WAIT: Duration = Duration::from_secs(10);
 /// A node gives up a snapshot by itself if that makes no progress.
-const SAVE_MAX: Duration = Duration::from_secs(24 * 3_600);
+const SAVE_MAX: Duration = Duration::from_hours(24);
 
 pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
     let members = first.status()?.members;

@@ -116,12 +116,10 @@ impl<'p> Follower<'p> {
                     }
                 }
             }
-            while self
+            while let Some(copy) = self
                 .copies
-                .front()
-                .is_some_and(|copy| copy.offset <= self.replica.offset)
+                .pop_front_if(|copy| copy.offset <= self.replica.offset)
             {
-                let copy = self.copies.pop_front().expect("it is there");
                 self.store(copy)?;
             }
             let wait = if self.batch.is_empty() {

@@ -18,7 +18,7 @@ const PORT: u16 = 11_211;
 /// So many values are in memory at a time.
 pub(super) const KEYS_PER_STEP: usize = 100;
 /// How long and how often a server is asked again whose crawler has other work.
-const BUSY_MAX: Duration = Duration::from_secs(600);
+const BUSY_MAX: Duration = Duration::from_mins(10);
 const BUSY_GAP: Duration = Duration::from_millis(200);
 const LINE_BYTES_MAX: u64 = 4_096;
 /// A greater number is a Unix time.

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use super::cluster::{Cluster, patient, runtime};
 use crate::nodes::Node;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 const KEYS: usize = 300;
 
 #[test]

@@ -290,12 +290,10 @@ impl Space {
     }
 
     pub(super) fn note_synced(&mut self, revision: u64) {
-        while let Some(&(region, _)) = self
+        while let Some((region, _)) = self
             .retired
-            .front()
-            .filter(|&&(_, awaited)| awaited <= revision)
+            .pop_front_if(|(_, awaited)| *awaited <= revision)
         {
-            self.retired.pop_front();
             self.ready.push_back(region);
         }
     }

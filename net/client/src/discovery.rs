@@ -317,7 +317,7 @@ mod tests {
     use crate::options::Options;
     use crate::topology::Topology;
 
-    const MINUTE: Duration = Duration::from_secs(60);
+    const MINUTE: Duration = Duration::from_mins(1);
 
     #[tokio::test]
     async fn known_nodes_and_other_seeds_do_not_wait_for_a_slow_name() {

@@ -18,7 +18,7 @@
 //! // Some of the nodes; the others are found.
 //! let client = Client::connect(["cache-1:6379", "cache-2:6379"]).await?;
 //!
-//! client.set_with("session:7", "alice", SetOptions::default().ttl(Duration::from_secs(600))).await?;
+//! client.set_with("session:7", "alice", SetOptions::default().ttl(Duration::from_mins(10))).await?;
 //! let session = client.get("session:7").await?;
 //! assert_eq!(session.as_deref(), Some(&b"alice"[..]));
 //!

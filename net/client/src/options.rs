@@ -107,7 +107,7 @@ const REPLY_BYTES_MAX: usize = 512 << 20;
 /// The shortest time of all options, since timers count in milliseconds.
 const TIME_MIN: Duration = Duration::from_millis(1);
 /// The longest time of all options, so that sums of them don't overflow.
-const TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+const TIME_MAX: Duration = Duration::from_hours(24);
 
 fn bounded(time: Duration) -> Duration {
     time.clamp(TIME_MIN, TIME_MAX)

@@ -71,14 +71,8 @@ impl Outbox {
 
     pub(super) fn handle_persisted(&mut self, serial: u64) {
         self.durable = self.durable.max(serial.min(self.serial));
-        while self
-            .waiting
-            .front()
-            .is_some_and(|waiting| waiting.serial <= self.durable)
-        {
-            if let Some(Waiting { to, envelope, .. }) = self.waiting.pop_front() {
-                self.send(to, envelope);
-            }
+        while let Some(waiting) = self.waiting.pop_front_if(|one| one.serial <= self.durable) {
+            self.send(waiting.to, waiting.envelope);
         }
     }
 

@@ -32,7 +32,7 @@ impl Shortage {
                 .filter(|zone| **zone != Zone::default())
                 .collect();
             zones.sort_unstable();
-            let shares_zone = zones.windows(2).any(|two| two[0] == two[1]);
+            let shares_zone = zones.array_windows().any(|[one, next]| one == next);
             shortage.ranges_sharing_a_zone += usize::from(shares_zone);
         }
         shortage

@@ -316,10 +316,7 @@ impl Replication {
                 let to = address(member, copy.range);
                 let ranges = match wanted.iter().position(|(core, _)| *core == to) {
                     Some(position) => &mut wanted[position].1,
-                    None => {
-                        wanted.push((to, Vec::new()));
-                        &mut wanted.last_mut().expect("it was pushed").1
-                    }
+                    None => &mut wanted.push_mut((to, Vec::new())).1,
                 };
                 ranges.push((copy.range, copy.term));
             }

@@ -121,7 +121,7 @@ impl Topology {
         }
         let mut ranks: Box<[_]> = members.iter().map(|member| member.id).zip(0..).collect();
         ranks.sort_unstable();
-        let has_twins = ranks.windows(2).any(|two| two[0].0 == two[1].0);
+        let has_twins = ranks.array_windows().any(|[one, next]| one.0 == next.0);
         if ranks.is_empty() || ranks.len() > MEMBERS_MAX || has_twins {
             return Err(Inconsistent::Members);
         }

@@ -24,7 +24,7 @@ const EXECUTOR_IO_BYTES: usize = 64 << 10;
 const EXECUTOR_RING_DEPTH: usize = 16;
 /// How often glommio switches to another task queue, of which there is none. If this time passes before the
 /// first task runs, because the machine is busy, glommio 0.9 puts the executor to sleep for ever.
-const EXECUTOR_PREEMPT: Duration = Duration::from_secs(24 * 3_600);
+const EXECUTOR_PREEMPT: Duration = Duration::from_hours(24);
 
 /// The work of one core.
 pub(crate) struct Work {

@@ -195,11 +195,7 @@ async fn a_node_that_goes_is_noticed_without_a_call() {
     let map = Map::default();
     let (first, second) = (map.node(ok).await, map.node(ok).await);
     map.set_halves(1, &first.address, &second.address);
-    let client = connect(
-        &first,
-        options().refresh_interval(Duration::from_secs(3_600)),
-    )
-    .await;
+    let client = connect(&first, options().refresh_interval(Duration::from_hours(1))).await;
     client.get_many(["a", "b", "c"]).await.expect("answered");
     assert!(first.open() > 0, "it was asked");
     map.set_all(2, &second.address);
@@ -245,7 +241,7 @@ async fn a_node_that_is_cut_off_and_answers_is_noticed() {
     let (left, right) = (branch.node(ok).await, decided.node(ok).await);
     branch.set_halves(1, &left.address, &right.address);
     decided.set_halves(1, &left.address, &right.address);
-    let never = Duration::from_secs(3_600);
+    let never = Duration::from_hours(1);
     let client = connect(&left, options().refresh_interval(never)).await;
     branch.set_all(1, &left.address);
     branch.set_provisional();

@@ -98,10 +98,7 @@ impl FollowerSender {
     }
 
     fn acknowledge(&mut self, number: u64, now: Time) {
-        while let Some(batch) = self.in_flight.front()
-            && batch.number <= number
-        {
-            let batch = self.in_flight.pop_front().expect("it is there");
+        while let Some(batch) = self.in_flight.pop_front_if(|batch| batch.number <= number) {
             self.in_flight_bytes -= batch.bytes;
             self.acked_number = batch.number;
             self.progress = now;
