@@ -8,7 +8,7 @@ export CARGO_TERM_COLOR=never RUST_BACKTRACE=1 DEBIAN_FRONTEND=noninteractive
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 server=$target/debug/fulmar
 venv=$target/ci-venv
-PATH=$PATH:$target/ci-conda/bin
+PATH=$target/ci-node/bin:$PATH:$target/ci-conda/bin
 export NEWER_REDIS=$target/ci-redis/bin/redis-server VALKEY=$target/ci-valkey/bin/valkey-server
 
 step() {
@@ -54,7 +54,7 @@ install_tools() {
         dnsmasq:dnsmasq-base strace tmux python3
     python3 -c 'import ensurepip, venv' 2>/dev/null || apt_install python3-venv
     [ -x "$venv/bin/pip" ] || python3 -m venv "$venv"
-    pip_install 'redis>=5,<9' 'pymemcache>=4,<5' 'ruff==0.17.*' 'mypy==2.*'
+    pip_install 'redis>=8,<9' 'pymemcache>=4,<5' 'ruff==0.17.*' 'mypy==2.*'
     # The referee for what is newer than Debian's Redis.
     conda_install ci-redis redis-server=8.8
     rustc --version
@@ -64,11 +64,12 @@ install_tools() {
 
 # What only `long` needs: other languages and their frameworks, a browser, and the tools for containers.
 install_frameworks() {
-    apt_install valgrind podman runc chromium-headless-shell fonts-dejavu-core promtool:prometheus node:nodejs npm \
+    apt_install valgrind podman runc chromium-headless-shell fonts-dejavu-core promtool:prometheus \
         php-cli php-redis php-symfony-{cache,lock} php-illuminate-{cache,redis} php-memcache{,d} ruby-{sidekiq,dalli} \
         libmemcached-dev python3-dev zlib1g-dev haproxy prometheus-redis-exporter go:golang-go golang-gopkg-redis.v5-dev
-    pip_install 'valkey-glide>=2,<3' 'celery>=5,<6' 'django>=4,<7' 'django-redis>=6,<8' 'limits>=5,<6' 'rq>=2,<3' \
+    pip_install 'valkey-glide>=2,<3' 'celery>=5,<6' 'django>=5,<7' 'django-redis>=7,<8' 'limits>=5,<6' 'rq>=3,<4' \
         'playwright>=1.50,<2' 'pylibmc>=1.6,<2' 'schemathesis==4.32.*' 'pyyaml>=6,<7'
+    [[ $(node --version 2>/dev/null) > v26 ]] || conda_install ci-node nodejs=26
     conda_install ci-valkey valkey-server=9
     command -v helm >/dev/null || conda_install ci-conda kubernetes-helm docker-compose
 }

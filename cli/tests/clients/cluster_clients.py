@@ -27,7 +27,7 @@ except ImportError:
     redis = None
 
 ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../.."))
-NPM_PACKAGES = ("bullmq@5", "ioredis@5", "redis@5", "@keyv/redis@5", "express@5", "express-rate-limit@8", "keyv@5",
+NPM_PACKAGES = ("bullmq@6", "ioredis@6", "redis@6", "@keyv/redis@6", "express@5", "express-rate-limit@8", "keyv@6",
                 "rate-limit-redis@6", "rate-limiter-flexible@11", "redlock@4")
 SIZES = [0, 1, 100, 16_383, 16_384, 16_385, 65_536, 1 << 20]
 LARGE_SIZES = [8 << 20, 64 << 20]
@@ -336,17 +336,20 @@ def npm_folder():
     if not shutil.which("npm") or not shutil.which("node"):
         raise Skip("node and npm are not installed")
     folder = os.path.join(os.environ.get("CARGO_TARGET_DIR", os.path.join(ROOT, "target")), "npm")
-    names = [package.rpartition("@")[0] for package in NPM_PACKAGES]
+    wanted = " ".join(NPM_PACKAGES)
     os.makedirs(folder, exist_ok=True)
-    with open(os.path.join(folder, "lock"), "w") as lock:
+    with open(os.path.join(folder, "installed"), "a+") as installed:
         # Checks that run at the same time wait for the one that installs.
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not all(os.path.isdir(os.path.join(folder, "node_modules", name)) for name in names):
+        fcntl.flock(installed, fcntl.LOCK_EX)
+        installed.seek(0)
+        if installed.read() != wanted:
             done = subprocess.run(["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts",
                                    "--prefix", folder, *NPM_PACKAGES], capture_output=True,
                                   timeout=120, check=False)
             if done.returncode != 0:
                 raise Skip(f"npm install failed: {done.stderr.decode()[-300:]}")
+            installed.truncate(0)
+            installed.write(wanted)
     return folder
 
 
