@@ -1,6 +1,7 @@
 """Hot keys are detected and listed with their rates, and dropped when they cool down."""
 
 import random
+import re
 import sys
 import time
 
@@ -70,7 +71,9 @@ def found_and_forgotten(context):
         text = link.call("INFO", "hotkeys").decode()
         require(f"hot0:key={SHOWN},reads_per_second=" in text, text)
         status, text = curl(metrics)
-        require(status == 200 and b"fulmar_hot_key_reads{core=" in text, text[:200])
+        require(status == 200, text[:200])
+        labels = re.findall(rb'fulmar_hot_key_reads{core="\d+",key="(.*)"}', text)
+        require(labels == [rb'a \"hot\" key\\n'], str(labels))
         context.note(f"{rates[0]:.0f} reads/s, {rates[1]:.0f} writes/s; listed "
                      f"{[pairs(listed[name])[HOT] for name in (b'by-reads-per-second', b'by-writes-per-second')]}")
         wait_until(lambda: not pairs(link.call("HOTKEYS", "GET"))[b"by-reads-per-second"], context.patience(5),

@@ -25,6 +25,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
+use super::overview;
 use crate::process::Process;
 use crate::process::core_handle::CoreHandle;
 use crate::stats::counters::Counters;
@@ -350,7 +351,10 @@ fn register_hot_keys(process: &Process, user: Option<&User>, registry: &mut Regi
     for (core, handle) in process.cores.iter().enumerate() {
         let hot_keys = handle.shard_stats().hot_keys.into_iter();
         for hot in hot_keys.filter(|hot| user.is_none_or(|user| user.may_read(&hot.key))) {
-            let mut label = vec![("core", core.to_string()), ("key", label(&hot.key))];
+            let mut label = vec![
+                ("core", core.to_string()),
+                ("key", overview::text(&hot.key)),
+            ];
             if hot.database != Database::FIRST {
                 label.push(("db", hot.database.0.to_string()));
             }
@@ -368,11 +372,4 @@ fn register_hot_keys(process: &Process, user: Option<&User>, registry: &mut Regi
 
 fn count(handle: &CoreHandle, counter: fn(&Counters) -> &crate::stats::counters::Counter) -> u64 {
     counter(&handle.counters).get()
-}
-
-/// A key as a label's value, in which only `\\` and `\"` may be escaped.
-fn label(key: &[u8]) -> String {
-    super::overview::text(key)
-        .replace('\\', r"\\")
-        .replace('"', r#"\""#)
 }

@@ -11,7 +11,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use crate::process::Process;
-use crate::report::overview::{Overview, may_see};
+use crate::report::overview::{self, Overview, may_see};
 
 const PREFIXES_MAX: usize = 20;
 
@@ -78,7 +78,7 @@ pub(super) fn register(process: &Process, user: Option<&User>, registry: &mut Re
         let family = Estimates::default();
         for (glob, figures) in prefixes.clone().take(PREFIXES_MAX) {
             family
-                .get_or_create(&[("prefix", super::label(glob))])
+                .get_or_create(&[("prefix", overview::text(glob))])
                 .set(figures[figure as usize]);
         }
         registry.register(name, help, Declared(family));
