@@ -13,7 +13,7 @@ use clap::Args;
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, KeyCode, KeyModifiers};
 use serde_json::Value;
-use signal_hook::consts::SIGTERM;
+use signal_hook::consts::{SIGINT, SIGTERM};
 
 use self::screen::Screen;
 use crate::node::{Node, NodeError};
@@ -73,7 +73,9 @@ fn show(
     news: &Receiver<Result<Value, NodeError>>,
 ) -> io::Result<()> {
     let is_ending = Arc::new(AtomicBool::new(false));
-    signal_hook::flag::register(SIGTERM, Arc::clone(&is_ending))?;
+    for signal in [SIGINT, SIGTERM] {
+        signal_hook::flag::register(signal, Arc::clone(&is_ending))?;
+    }
     while !is_ending.load(Ordering::Relaxed) {
         news.try_iter()
             .for_each(|overview| screen.update(overview.map_err(|error| error.to_string())));
