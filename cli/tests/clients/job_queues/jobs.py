@@ -29,16 +29,19 @@ def celery(action, url, numbers):
 
 
 def rq(action, url, numbers):
+    # Its scripts use keys of jobs, queues and rate limits, which a cluster must have on one node.
+    os.environ["RQ_KEY_PREFIX"] = NAME
     from redis import Redis
     from rq import Queue, SimpleWorker
-    # A job is moved between two lists with the queue's name, which a cluster must have on one node.
-    queue = Queue(NAME, connection=Redis.from_url(url, socket_timeout=120))
+    from rq.rate_limit import RateLimit
+    queue = Queue(connection=Redis.from_url(url, socket_timeout=120))
     if action == "work":
         SimpleWorker([queue], connection=queue.connection).work(logging_level="WARNING")
         return
     job = None
     for number in numbers:
-        job = queue.enqueue("jobs.announce", number, depends_on=job if number % 10 == 0 else None)
+        options = {0: {"depends_on": job}, 3: {"job_id": f"job{number}", "unique": True}, 5: {"rate_limit": RateLimit("limit", 10)}}
+        job = queue.enqueue("jobs.announce", number, **options.get(number % 10, {}))
     assert job.latest_result(timeout=120).return_value == numbers[-1]
 
 
