@@ -6,9 +6,8 @@ const { setTimeout: sleep } = require("node:timers/promises");
 async function main() {
   const reads = "READ_AT_REPLICA" in process.env;
   const sentinels = ports.map((port) => ({ host: "127.0.0.1", port: Number(port) }));
-  // ioredis runs without `failoverDetector`, which gives up for good if an announcement arrives while it reconnects.
   const client = library === "ioredis"
-    ? new Redis({ sentinels, name: "mymaster" })
+    ? new Redis({ sentinels, name: "mymaster", failoverDetector: true })
     : Redis.createSentinel({ sentinelRootNodes: sentinels, name: "mymaster", replicaPoolSize: reads ? 1 : 0 });
   const replica = reads && library === "ioredis" ? new Redis({ sentinels, name: "mymaster", role: "slave" }) : client;
   new Set([client, replica]).forEach((one) => one.on("error", console.error));
