@@ -620,9 +620,9 @@ impl Pair {
                     let is_new = self.given.last().is_none_or(|given| given.1 < version);
                     assert!(is_new, "a version was given twice");
                     self.given.push((key, version));
+                    self.keep(key, Expiry::Keep, Some(version));
                 }
                 assert_eq!(held.unwrap_or(version), version);
-                self.keep(key, Expiry::Keep, Some(version));
             }
             Err(_) => {
                 let entry = entry.expect("only what is there can need room");

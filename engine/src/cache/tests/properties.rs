@@ -137,3 +137,26 @@ fn limit_holds_again_under(eviction: Eviction) {
     });
     pair.finish();
 }
+
+#[test]
+fn reading_a_version_is_no_use_of_the_item() {
+    let mut pair = Pair::new(556 * 1024, false, Eviction::Lru);
+    let set_many = |first, count, len, ttl| Operation::SetMany {
+        first,
+        count,
+        len,
+        ttl,
+    };
+    pair.run(set_many(229, 75, 3_900, Ttl::Never));
+    pair.run(Operation::Version(266));
+    pair.run(Operation::AppendMany {
+        key: 4,
+        count: 9,
+        len: 454,
+    });
+    pair.run(Operation::Version(266));
+    pair.run(Operation::Touch(1));
+    pair.run(set_many(5, 55, 7_921, Ttl::In(1)));
+    pair.run(set_many(5, 1, 0, Ttl::Keep));
+    pair.finish();
+}
