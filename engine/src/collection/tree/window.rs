@@ -107,6 +107,10 @@ mod sse2 {
 }
 
 #[cfg(test)]
+#[cfg_attr(
+    not(target_arch = "x86_64"),
+    allow(unused_qualifications, reason = "both paths are the portable one")
+)]
 mod tests {
     use proptest::prelude::*;
 
