@@ -13,11 +13,13 @@ import time
 from acl_rules import BROKEN_FILES, DIALOGUES, FILE, USERS, Both, Generator, commands, in_order
 from checks import check
 from cluster import Cluster
+from cluster_network import Network
 from generated_cases import COMMANDS
 from harness import CheckFailed, Server, fulmar_command, redis_command, require, wait_until
 from http_curl import curl
 from password import talk
 from redis_py import equal
+from returning.setup import cut_off
 from resp import Closed, Connection, encode
 
 ROUNDS = 30
@@ -156,6 +158,31 @@ def configured_passwords(context):
         other.start()
         require(enters(other, "second"), "its configured password is refused")
         equal([bool(node.log_lines("configured password is not the cluster's")) for node in cluster.nodes], [False, True], "the warnings")
+        with other.connect() as client:
+            client.ok("AUTH", "second")
+            client.ok("ACL", "SETUSER", "default", ">fifth")
+        wait_until(lambda: enters(one, "fifth"), 5, "the first hears of it")
+        equal([enters(node, "second") for node in cluster.nodes], [False, True], "the replaced password")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_cut_off_node_brings_no_revoked_password_back(context):
+    with Cluster(context, 3, network=Network()) as cluster:
+        one, _, apart = cluster.nodes
+        for name in ("ann", "bob"):
+            one.call("ACL", "SETUSER", name, "on", ">old")
+        cut_off(cluster, apart)
+        one.call("ACL", "SETUSER", "ann", "<old", ">new")
+        for name in ("ann", "bob"):
+            apart.call("ACL", "SETUSER", name, ">third")
+        cluster.network.heal()
+
+        def valid(node):
+            with node.connect() as link:
+                return [(name, word) for name in ("ann", "bob") for word in ("old", "new", "third")
+                        if link.call("AUTH", name, word) == b"OK"]
+        expected = [("ann", "new"), ("bob", "old"), ("bob", "third")]
+        wait_until(lambda: all(valid(node) == expected for node in cluster.nodes), 20, "the quorum's change wins")
 
 
 @check(timeout=60, shards=(1,), only="fulmar")

@@ -318,13 +318,17 @@ impl User {
 
     /// The default user's [line](Self::line) for other nodes. Each of these may have a password of its own in
     /// its configuration, so that of this node is marked, and the others put theirs in its place.
-    pub(super) fn shared_line(&self, configured: Option<Password>) -> Vec<u8> {
+    ///
+    /// If that password `is_replaced` by the user's other ones, the mark stays empty, so that no node gains it.
+    pub(super) fn shared_line(&self, configured: Option<Password>, is_replaced: bool) -> Vec<u8> {
         let mut shown = self.clone();
         let marked = match configured {
-            Some(own) => shown
-                .remove_password(own)
-                .is_ok()
-                .then(|| format!("#{}", own.hash())),
+            Some(own) => shown.remove_password(own).is_ok().then(|| {
+                match is_replaced && !shown.passwords.is_empty() {
+                    true => String::new(),
+                    false => format!("#{}", own.hash()),
+                }
+            }),
             None => std::mem::take(&mut shown.takes_any).then(|| "nopass".to_owned()),
         };
         let mut line = shown.line();
@@ -343,7 +347,7 @@ impl User {
     }
 
     /// Whether the two have a password in common.
-    pub(super) fn shares_password(&self, other: &Self) -> bool {
+    pub fn shares_password(&self, other: &Self) -> bool {
         let shared = |one| other.passwords.contains(one);
         self.takes_any || other.takes_any || self.passwords.iter().any(shared)
     }

@@ -117,11 +117,25 @@ impl Users {
     }
 
     /// A user as a line for other nodes; `configured` is the password of this node's configuration.
-    pub fn shared_line(&self, name: &[u8], configured: Option<Password>) -> Option<Vec<u8>> {
+    /// It `is_replaced` if it is valid only because this node has restarted with it.
+    pub fn shared_line(
+        &self,
+        name: &[u8],
+        configured: Option<Password>,
+        is_replaced: bool,
+    ) -> Option<Vec<u8>> {
         let user = self.get(name)?;
         Some(match name {
-            DEFAULT => user.shared_line(configured),
+            DEFAULT => user.shared_line(configured, is_replaced),
             _ => user.line(),
+        })
+    }
+
+    /// Whether a [line](Self::shared_line) makes this configured password valid.
+    pub fn line_grants(line: &[u8], configured: Password) -> bool {
+        line.split(|&byte| byte == b' ').any(|rule| {
+            rule.strip_prefix(b"#") == Some(configured.hash().as_bytes())
+                || (rule.strip_prefix(CONFIGURED)).is_some_and(|other| !other.is_empty())
         })
     }
 
@@ -143,6 +157,7 @@ impl Users {
             match rule.strip_prefix(CONFIGURED) {
                 // The other node's password has replaced this node's, which must not come back.
                 Some(other @ [b'#', ..]) if is_revoked => _ = user.set(other),
+                Some([]) if is_revoked => {}
                 Some(other) => user.add_configured(configured, other),
                 None => _ = user.set(&rule),
             }

@@ -132,6 +132,8 @@ impl Control<'_> {
         if serving_state == ServingState::Decided {
             self.restart.current_at = Some((now, 0));
         }
+        let has_joined = self.coordinator.decided().is_some();
+        (self.process.access).set_cut_off(has_joined && serving_state != ServingState::Decided);
         let silent: Vec<NodeId> = self.coordinator.silent_members(now).collect();
         if silent != self.silent {
             self.silent = silent;

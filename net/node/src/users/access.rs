@@ -16,7 +16,7 @@ use fulmar_commands::acl::{FileError, Password, User, Users};
 use fulmar_protocol::CommandError;
 
 use super::acl_log::AclLog;
-use super::records::UserRecords;
+use super::records::{Author, UserRecords};
 use crate::host::Host;
 use crate::locks::lock;
 
@@ -46,6 +46,8 @@ struct ClusterUsers {
     records: Mutex<UserRecords>,
     /// The number of changes that this node has made.
     own_changes: AtomicU64,
+    /// This node is a member without a quorum.
+    is_cut_off: AtomicBool,
     /// There are unsaved changes, and a job is about to save them.
     is_to_write: AtomicBool,
     /// The last attempt to save them has failed.
@@ -79,6 +81,7 @@ impl Access {
                     own,
                     records: Mutex::default(),
                     own_changes: AtomicU64::new(0),
+                    is_cut_off: AtomicBool::new(false),
                     is_to_write: AtomicBool::new(false),
                     has_failed: AtomicBool::new(false),
                     path: Mutex::new(directory.join(RECORDS_NAME)),
@@ -100,7 +103,7 @@ impl Access {
                     access.merge(&text);
                     access.prefer_file(&of_file);
                     access.revoke_replaced(&of_file);
-                    access.warn_of_stale_password();
+                    access.warn_of_stale_password(cluster);
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
@@ -122,11 +125,9 @@ impl Access {
         }
     }
 
-    fn warn_of_stale_password(&self) {
-        let users = self.users();
-        let default = users.default_user();
-        if !default.takes_any_password()
-            && (self.configured).is_some_and(|one| !default.passwords().contains(&one))
+    fn warn_of_stale_password(&self, cluster: &ClusterUsers) {
+        if !self.users().default_user().takes_any_password()
+            && (self.configured).is_some_and(|one| lock(&cluster.records).has_replaced(one))
         {
             tracing::warn!(
                 "the configured password is not the cluster's, but this node accepts it; if it was revoked, \
@@ -392,6 +393,12 @@ impl Access {
         cluster.map_or(0, |cluster| cluster.own_changes.load(Ordering::Relaxed))
     }
 
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
+        if let Some(cluster) = &self.cluster {
+            cluster.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+        }
+    }
+
     /// Saves the records again if that has failed.
     pub(crate) fn retry_saving(&self) {
         if let Some(cluster) = &self.cluster
@@ -436,10 +443,13 @@ impl Access {
 
     fn record_changes(&self, before: &Users, after: &Users, unix_ms: u64) {
         if let Some(cluster) = &self.cluster {
-            let mut records = lock(&cluster.records);
-            let is_changed = records.note(before, after, cluster.own, self.configured, unix_ms);
-            drop(records);
-            if is_changed {
+            let author = Author {
+                node: cluster.own,
+                configured: self.configured,
+                is_cut_off: cluster.is_cut_off.load(Ordering::Relaxed),
+                unix_ms,
+            };
+            if lock(&cluster.records).note(before, after, author) {
                 cluster.own_changes.fetch_add(1, Ordering::Relaxed);
                 cluster.keep(&self.host);
             }

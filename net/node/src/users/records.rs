@@ -1,5 +1,8 @@
 //! The latest change of each of the cluster's users. The newest one wins, at all nodes alike.
 //!
+//! A record has the whole user. A node without a quorum may have missed a revocation, so its edits that keep a
+//! password count as made just after the record that it knows.
+//!
 //! As text, for other nodes and the disk, a line for each user that was ever changed:
 //! ```text
 //! MILLISECONDS NODE user NAME RULES... [configured]
@@ -28,34 +31,49 @@ struct Record {
     line: Option<Vec<u8>>,
 }
 
+/// The node that makes a change, and when.
+#[derive(Clone, Copy)]
+pub(crate) struct Author {
+    pub(crate) node: NodeId,
+    /// The password that it was started with.
+    pub(crate) configured: Option<Password>,
+    /// It is a member without a quorum.
+    pub(crate) is_cut_off: bool,
+    pub(crate) unix_ms: u64,
+}
+
 impl UserRecords {
-    /// Records this node's changes; true if there are any. `configured` is the password that it was started with.
-    pub(crate) fn note(
-        &mut self,
-        before: &Users,
-        after: &Users,
-        own: NodeId,
-        configured: Option<Password>,
-        unix_ms: u64,
-    ) -> bool {
+    /// Records this node's changes; true if there are any.
+    pub(crate) fn note(&mut self, before: &Users, after: &Users, author: Author) -> bool {
+        let configured = author.configured;
+        let is_replaced = configured.is_some_and(|password| {
+            before.default_user().passwords().contains(&password) && self.has_replaced(password)
+        });
         let is_new = |user: &&Arc<User>| before.get(user.name()).is_none();
         let names = before.iter().chain(after.iter().filter(is_new));
         let mut is_changed = false;
         for name in names.map(|user| user.name()) {
-            let is_same = match (before.get(name), after.get(name)) {
-                (Some(old), Some(new)) => Arc::ptr_eq(old, new),
-                _ => false,
-            };
-            if is_same {
+            let edit = before.get(name).zip(after.get(name));
+            if edit.is_some_and(|(old, new)| Arc::ptr_eq(old, new)) {
                 continue;
             }
-            let line = after.shared_line(name, configured);
-            if before.shared_line(name, configured) == line {
+            let line = after.shared_line(name, configured, is_replaced);
+            if before.shared_line(name, configured, is_replaced) == line {
                 continue;
+            }
+            let mut unix_ms = author.unix_ms;
+            if author.is_cut_off
+                && edit.is_some_and(|(old, new)| new.is_on() && new.shares_password(old))
+            {
+                let name = name.escape_ascii();
+                tracing::warn!(
+                    "the user {name} was edited without a quorum; this edit is lost if the other nodes have changed that user meanwhile"
+                );
+                unix_ms = 0;
             }
             // Later than the record that it replaces, even if the clocks disagree.
             let earlier = self.0.get(name).map_or(0, |record| record.stamp.0 + 1);
-            let stamp = (unix_ms.max(earlier), own.0);
+            let stamp = (unix_ms.max(earlier), author.node.0);
             self.0.insert(name.into(), Record { stamp, line });
             is_changed = true;
         }
@@ -81,6 +99,12 @@ impl UserRecords {
         }
         self.forget_some();
         changed
+    }
+
+    /// Whether a change of the default user has left out this configured password.
+    pub(crate) fn has_replaced(&self, configured: Password) -> bool {
+        let line = (self.0.get(&b"default"[..])).and_then(|record| record.line.as_deref());
+        line.is_some_and(|line| !Users::line_grants(line, configured))
     }
 
     pub(crate) fn stamp(&self, name: &[u8]) -> Option<Stamp> {
@@ -164,30 +188,61 @@ fn parse(line: &[u8]) -> Option<(&[u8], Record)> {
 #[cfg(test)]
 mod tests {
     use fulmar_cluster::NodeId;
-    use fulmar_commands::acl::Users;
+    use fulmar_commands::acl::{Password, Users};
 
-    use super::{DELETED_MAX, UserRecords};
+    use super::{Author, DELETED_MAX, UserRecords};
 
     #[derive(Default)]
-    struct Node(Users, UserRecords);
+    struct Node {
+        users: Users,
+        records: UserRecords,
+        configured: Option<Password>,
+        is_cut_off: bool,
+    }
 
     impl Node {
+        fn with_password(text: &str) -> Self {
+            let mut node = Self {
+                configured: Some(Password::new(text.as_bytes())),
+                ..Self::default()
+            };
+            node.start();
+            node
+        }
+
+        fn start(&mut self) {
+            self.users
+                .add_default_password(self.configured.expect("a password"));
+        }
+
+        fn accepts(&self, name: &str, password: &str) -> bool {
+            self.users
+                .authenticate(name.as_bytes(), password.as_bytes())
+                .is_some()
+        }
+
         fn change(&mut self, own: u64, unix_ms: u64, change: impl FnOnce(&mut Users)) {
-            let before = self.0.clone();
-            change(&mut self.0);
-            assert!(self.1.note(&before, &self.0, NodeId(own), None, unix_ms));
+            let before = self.users.clone();
+            change(&mut self.users);
+            let author = Author {
+                node: NodeId(own),
+                configured: self.configured,
+                is_cut_off: self.is_cut_off,
+                unix_ms,
+            };
+            assert!(self.records.note(&before, &self.users, author));
         }
 
         fn hear(&mut self, other: &Self) {
-            for text in other.1.texts(100) {
-                for name in self.1.merge(&text) {
-                    self.1.apply(&name, &mut self.0, None);
+            for text in other.records.texts(300) {
+                for name in self.records.merge(&text) {
+                    self.records.apply(&name, &mut self.users, self.configured);
                 }
             }
         }
 
         fn lines(&self) -> Vec<String> {
-            let lines = self.0.iter().map(|user| user.line());
+            let lines = self.users.iter().map(|user| user.line());
             lines
                 .map(|line| String::from_utf8(line).expect("ASCII"))
                 .collect()
@@ -196,9 +251,8 @@ mod tests {
 
     fn set(name: &'static str, rule: &'static str) -> impl FnOnce(&mut Users) {
         move |users| {
-            users
-                .set(name.as_bytes(), &[rule.as_bytes()])
-                .expect("a rule");
+            let rules = Vec::from_iter(rule.split(' ').map(str::as_bytes));
+            users.set(name.as_bytes(), &rules).expect("rules");
         }
     }
 
@@ -218,7 +272,68 @@ mod tests {
         two.hear(&one);
         assert_eq!(one.lines(), two.lines());
         assert_eq!(two.lines().len(), 2);
-        assert_eq!(one.1, two.1);
+        assert_eq!(one.records, two.records);
+    }
+
+    #[test]
+    fn a_node_without_a_quorum_brings_no_revoked_password_back() {
+        for (edit, valid) in [
+            ("+get", Some("new")),
+            (">third", Some("new")),
+            ("resetpass >third", Some("third")),
+            ("off", None),
+        ] {
+            let (mut one, mut two) = (Node::default(), Node::default());
+            one.change(1, 100, set("ann", "on >old"));
+            two.hear(&one);
+            two.is_cut_off = true;
+            one.change(1, 200, set("ann", "<old >new"));
+            two.change(2, 300, set("ann", edit));
+            one.hear(&two);
+            two.hear(&one);
+            assert_eq!(one.lines(), two.lines());
+            for password in ["old", "new", "third"] {
+                assert_eq!(
+                    one.accepts("ann", password),
+                    valid == Some(password),
+                    "{edit}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn an_edit_without_a_quorum_counts_if_there_was_no_other() {
+        let (mut one, mut two) = (Node::default(), Node::default());
+        one.change(1, 100, set("ann", "on >old"));
+        two.hear(&one);
+        two.is_cut_off = true;
+        two.change(2, 300, set("ann", ">new"));
+        one.hear(&two);
+        assert!(one.accepts("ann", "new"));
+    }
+
+    #[test]
+    fn a_replaced_password_stays_at_the_nodes_that_restart_with_it() {
+        let mut nodes = [(); 3].map(|()| Node::with_password("old"));
+        let [one, two, three] = &mut nodes;
+        one.change(1, 100, set("default", "resetpass >new"));
+        for node in [&mut *two, &mut *three] {
+            node.hear(one);
+            node.start();
+        }
+        for (unix_ms, edit) in [(200, "-keys"), (300, ">third")] {
+            two.change(2, unix_ms, set("default", edit));
+            one.hear(two);
+            three.hear(two);
+            assert!(!one.accepts("default", "old") && one.accepts("default", "new"));
+            assert!(three.accepts("default", "old"));
+        }
+        assert!(one.accepts("default", "third"));
+        // As the only password, it is meant.
+        two.change(2, 400, set("default", "resetpass >old"));
+        one.hear(two);
+        assert!(one.accepts("default", "old"));
     }
 
     #[test]
@@ -229,10 +344,13 @@ mod tests {
         node.change(1, 102, set("bob", "~k*"));
         let mut again = Node::default();
         again.hear(&node);
-        assert_eq!((node.lines(), &node.1), (again.lines(), &again.1));
+        assert_eq!(
+            (node.lines(), &node.records),
+            (again.lines(), &again.records)
+        );
         assert_eq!(
             again
-                .1
+                .records
                 .merge(b"\nno line\n1 x user a\n5 1 other b\n7 1 user"),
             Vec::<Box<[u8]>>::new()
         );
@@ -244,8 +362,10 @@ mod tests {
         let text: String = (0..DELETED_MAX + 5)
             .map(|number| format!("{number} 1 deleted u{number}\n"))
             .collect();
-        node.1.merge(text.as_bytes());
-        assert_eq!(node.1.0.len(), DELETED_MAX);
-        assert!(!node.1.0.contains_key(&b"u4"[..]) && node.1.0.contains_key(&b"u5"[..]));
+        node.records.merge(text.as_bytes());
+        assert_eq!(node.records.0.len(), DELETED_MAX);
+        assert!(
+            !node.records.0.contains_key(&b"u4"[..]) && node.records.0.contains_key(&b"u5"[..])
+        );
     }
 }
