@@ -61,13 +61,15 @@ impl Losses {
         self.rise_since(earlier, "cluster_lost_ranges") > 0
     }
 
-    /// The same, or that some may be beyond a partition.
+    /// The same, or that some keys were at an absent node or beyond a partition.
     pub(super) fn lacks_ranges_since(&self, earlier: &Self) -> bool {
         self.has_lost_ranges_since(earlier)
-            || self
-                .counts("cluster_provisional")
-                .into_values()
-                .any(|flag| flag > 0)
+            || self.has_any("cluster_provisional")
+            || self.has_any("replication_late_ranges")
+    }
+
+    fn has_any(&self, name: &str) -> bool {
+        self.counts(name).into_values().any(|count| count > 0)
     }
 
     pub(super) fn has_swapped_since(&self, earlier: &Self) -> bool {

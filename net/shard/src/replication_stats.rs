@@ -14,6 +14,8 @@ pub struct ReplicationStats {
     pub led_writes: u64,
     /// Those that it has of the ranges that it follows.
     pub followed_writes: u64,
+    /// The ranges that it leads, and that lack the keys of an absent node.
+    pub late_ranges: u64,
     /// The nodes that follow ranges of this one.
     pub followers: Vec<FollowerLag>,
 }
@@ -43,6 +45,7 @@ impl ReplicationStats {
         self.counts += other.counts;
         self.led_writes += other.led_writes;
         self.followed_writes += other.followed_writes;
+        self.late_ranges += other.late_ranges;
         other.followers.iter().for_each(|lag| self.add_lag(lag));
     }
 
@@ -92,6 +95,7 @@ impl Shard {
             counts: replication.counts(),
             led_writes,
             followed_writes,
+            late_ranges: replication.late_ranges_count() as u64,
             followers: Vec::new(),
         };
         for lag in self.lags(now) {
@@ -129,6 +133,7 @@ mod tests {
         let stats = |followers| ReplicationStats {
             led_writes: 0,
             followed_writes: 0,
+            late_ranges: 0,
             counts: Counts {
                 full_syncs: 1,
                 divergent_keys: 2,

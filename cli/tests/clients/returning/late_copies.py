@@ -81,6 +81,25 @@ def a_late_node_brings_back_what_was_not_written_since(context):
 
 
 @check(timeout=100, **ONCE)
+def an_export_tells_of_the_keys_of_an_absent_node(context):
+    def export(node):
+        command = [context.server, "export", "-", "--node", f"127.0.0.1:{node.port}"]
+        done = subprocess.run(command, capture_output=True, timeout=30, check=False)
+        return done.returncode, b"whose nodes have failed" in done.stderr, b"old-job" in done.stdout
+
+    for replicas in (0, 1):
+        with saving_cluster(context, 3, replicas=replicas) as cluster:
+            late, other, _ = by_role(cluster, "jobs")
+            write(late, [("RPUSH", "jobs", "old-job")], replicas)
+            save_and_kill(late)
+            wait_until(lambda node=other: len(node.status()["members"]) == 2, 20, "the others go on", 0.1)
+            cluster.wait_ready()
+            equal(export(other), (0, False, True) if replicas else (1, True, False), f"with {replicas} replicas")
+            bring_back(cluster, late)
+            wait_until(lambda node=other: export(node) == (0, False, True), 20, "a whole export", 0.5)
+
+
+@check(timeout=100, **ONCE)
 def merged_keys_stay_on_some_disk(context):
     with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction") as cluster:
         late, *others = by_role(cluster)

@@ -143,6 +143,12 @@ impl Replication {
             })
     }
 
+    /// How many of the ranges that it leads lack keys that only an absent node has. O(ranges).
+    pub fn late_ranges_count(&self) -> usize {
+        let led = self.copies.iter().filter(|copy| copy.is_primary());
+        led.filter(|copy| copy.gaps.expect_late_node()).count()
+    }
+
     /// How far each follower's core is behind.
     pub fn lags(&self, now: Time) -> impl Iterator<Item = Lag> + '_ {
         self.senders.iter().map(move |sender| {

@@ -253,6 +253,7 @@ fn write_totals(stats: &ReplicationStats, out: &mut String) -> fmt::Result {
         ("full_syncs", stats.counts.full_syncs),
         ("divergent_keys", stats.counts.divergent_keys),
         ("refused_batches", stats.counts.refused_batches),
+        ("late_ranges", stats.late_ranges),
     ];
     totals
         .iter()

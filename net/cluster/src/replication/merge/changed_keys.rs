@@ -176,6 +176,11 @@ impl ChangedKeys {
         self.forgotten > Forgotten::Nothing
     }
 
+    /// Whether it still has something to forget.
+    pub(super) fn is_tracking(&self) -> bool {
+        !self.is_overflowed() || self.has_single_keys()
+    }
+
     pub(super) fn has_single_keys(&self) -> bool {
         self.key_bytes(Forgotten::Nothing) > 0
     }

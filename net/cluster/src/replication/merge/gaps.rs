@@ -97,6 +97,15 @@ impl Gaps {
             .flat_map(|gap| &gap.missed)
     }
 
+    /// Whether such a node has left within the last day, and could still bring its keys back.
+    pub(in crate::replication) fn expect_late_node(&self) -> bool {
+        self.iter().any(|gap| {
+            !gap.missed.is_empty()
+                && gap.head.age_ms <= TRACKED_EMPTY_MS
+                && gap.changed.is_tracking()
+        })
+    }
+
     /// These are back. True if one was missed.
     pub(in crate::replication) fn end_missed(&mut self, nodes: &[NodeId]) -> bool {
         let was_missed = self

@@ -10,7 +10,7 @@ use crate::{Range, Time};
 
 /// The memory of a set that still has something to forget.
 fn tracked_bytes(set: &ChangedKeys) -> Option<usize> {
-    (!set.is_overflowed() || set.has_single_keys()).then(|| set.heap_bytes())
+    set.is_tracking().then(|| set.heap_bytes())
 }
 
 impl Merges {
