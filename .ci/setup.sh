@@ -69,7 +69,7 @@ install_frameworks() {
         libmemcached-dev python3-dev zlib1g-dev haproxy prometheus-redis-exporter go:golang-go golang-gopkg-redis.v5-dev
     pip_install 'valkey-glide>=2,<3' 'celery>=5,<6' 'django>=5,<7' 'django-redis>=7,<8' 'limits>=5,<6' 'rq>=3,<4' \
         'playwright>=1.50,<2' 'pylibmc>=1.6,<2' 'schemathesis==4.32.*' 'pyyaml>=6,<7'
-    [[ $(node --version 2>/dev/null) > v26 ]] || conda_install ci-node nodejs=26
+    node -e 'process.exit(+(parseInt(process.versions.node) < 26))' 2>/dev/null || conda_install ci-node nodejs=26
     conda_install ci-valkey valkey-server=9
     command -v helm >/dev/null || conda_install ci-conda kubernetes-helm docker-compose
 }
