@@ -3,17 +3,17 @@
 mod screen;
 
 use std::io::{self, IsTerminal};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::thread;
 use std::time::Duration;
+use std::{process, thread};
 
 use clap::Args;
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, KeyCode, KeyModifiers};
+use ratatui::crossterm::{ExecutableCommand, cursor};
 use serde_json::Value;
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
 
 use self::screen::Screen;
 use crate::node::{Node, NodeError};
@@ -49,6 +49,7 @@ impl Arguments {
                 thread::sleep(REFRESH);
             }
         });
+        exit_at_signal()?;
         let shown = show(&mut ratatui::try_init()?, screen, &news);
         ratatui::restore();
         Ok(shown.map(|()| Ending::Well)?)
@@ -67,16 +68,26 @@ impl Arguments {
     }
 }
 
+/// A thread waits for the signal, since reading a key never returns once the terminal is closed.
+fn exit_at_signal() -> io::Result<()> {
+    let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM])?;
+    thread::spawn(move || {
+        signals.forever().next();
+        // The lock keeps the screen from being drawn again.
+        let mut out = io::stdout().lock();
+        let _ = ratatui::try_restore();
+        let _ = out.execute(cursor::Show);
+        process::exit(0);
+    });
+    Ok(())
+}
+
 fn show(
     terminal: &mut DefaultTerminal,
     mut screen: Screen,
     news: &Receiver<Result<Value, NodeError>>,
 ) -> io::Result<()> {
-    let is_ending = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
-        signal_hook::flag::register(signal, Arc::clone(&is_ending))?;
-    }
-    while !is_ending.load(Ordering::Relaxed) {
+    loop {
         news.try_iter()
             .for_each(|overview| screen.update(overview.map_err(|error| error.to_string())));
         terminal.draw(|frame| screen.draw(frame))?;

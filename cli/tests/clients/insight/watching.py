@@ -125,7 +125,7 @@ def top(context):
             run_tool(*tmux, "resize-window", "-x", 12, "-y", 4)
             run_tool(*tmux, "send-keys", "Tab", "Tab", "q")
             shows("ended 0")
-            for name in ("INT", "TERM"):
+            for name in ("HUP", "INT", "TERM"):
                 script = f"timeout --foreground --preserve-status -s {name} 3 {context.server} top --node 127.0.0.1:{server.port}"
                 run_tool(*tmux, "respawn-pane", "-k", f"{script}; echo {name} $?; sleep 60")
                 shows(f"{name} 0")
