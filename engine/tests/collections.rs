@@ -633,3 +633,34 @@ fn the_slots_of_empty_elements_fill_whole_leaves() {
     .expect("room");
     cache.check_integrity();
 }
+
+#[test]
+fn long_elements_are_counted_exactly_in_a_deep_tree() {
+    let mut cache = Cache::new(Config::new(64 << 20, HASHER)).expect("enough memory");
+    let (mut maker, mut lengths) = (Maker(1), Vec::new());
+    for _ in 0..40 {
+        let change = |editor: &mut Editor<'_>| {
+            for _ in 0..1_500 {
+                let length = [200, 200, 300 + maker.below(200)][maker.below(3)];
+                let rank = maker.below(lengths.len() + 1);
+                editor.insert(rank, &vec![1; length]).expect("room");
+                lengths.insert(rank, length);
+            }
+            let start = maker.below(lengths.len());
+            let removed = start..lengths.len().min(start + maker.below(1_400));
+            editor.remove_range(removed.clone());
+            lengths.drain(removed);
+            let ranks =
+                maker.below(lengths.len() / 2)..lengths.len() - maker.below(lengths.len() / 2);
+            let long = lengths[ranks.clone()]
+                .iter()
+                .filter(|&&length| length > 200);
+            assert_eq!(editor.view().long_bytes_of(ranks), long.sum());
+        };
+        with_key(0, |key| {
+            cache.edit_collection(key, CollectionType::List, Time(0), change)
+        })
+        .expect("room");
+        cache.check_integrity();
+    }
+}

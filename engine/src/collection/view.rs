@@ -257,7 +257,7 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// The bytes of the names and values with these ranks: counted for up to a thousand, else estimated.
+    /// The bytes of the names and values with these ranks: counted for up to a thousand; of more, the short ones are estimated.
     pub fn bytes_of(&self, ranks: Range<usize>) -> usize {
         self.sampled_bytes_of(ranks, SAMPLES_COUNT)
     }
@@ -276,13 +276,31 @@ impl<'a> Collection<'a> {
                 .sum(),
             Form::Tree(tree) if count <= COUNTED_ELEMENTS_MAX => tree.bytes_of(ranks),
             Form::Tree(_) => {
-                let samples = ranks.step_by(count / samples_count).take(samples_count);
-                samples
-                    .map(|rank| self.at(rank).bytes_count())
-                    .sum::<usize>()
-                    .saturating_mul(count)
-                    / samples_count
+                let samples = ranks.clone().step_by(count / samples_count);
+                let short = samples
+                    .take(samples_count)
+                    .filter_map(|rank| self.short_at(rank));
+                short.map(|one| one.bytes_count()).sum::<usize>() * count / samples_count
+                    + self.long_bytes_of(ranks)
             }
+        }
+    }
+
+    /// The exact bytes of the *long* elements with these ranks, which are those that are stored outside of its nodes. O(log n).
+    pub fn long_bytes_of(&self, ranks: Range<usize>) -> usize {
+        assert!(ranks.end <= self.len());
+        match self.0 {
+            Form::Packed(_) => 0,
+            Form::Tree(tree) => tree.long_bytes_of(ranks),
+        }
+    }
+
+    /// The element with this rank, unless it is [long](Self::long_bytes_of).
+    pub fn short_at(&self, rank: usize) -> Option<Element<'a>> {
+        assert!(rank < self.len());
+        match self.0 {
+            Form::Packed(_) => Some(self.at(rank)),
+            Form::Tree(tree) => tree.short_at(rank),
         }
     }
 }

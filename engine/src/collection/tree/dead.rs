@@ -71,18 +71,25 @@ impl Trees {
         1
     }
 
-    /// Removes entries from a leaf, and frees their blobs.
+    /// Removes entries from a leaf, and frees their blobs. Returns the bytes of the long ones.
     #[inline]
-    pub(super) fn remove_entries(&mut self, slab: &mut Slab, leaf: Handle, indexes: Range<usize>) {
-        let mut rest = indexes.clone();
+    pub(super) fn remove_entries(
+        &mut self,
+        slab: &mut Slab,
+        leaf: Handle,
+        indexes: Range<usize>,
+    ) -> usize {
+        let (mut rest, mut long_bytes) = (indexes.clone(), 0);
         while self.blob_bytes > 0 {
             let Some((index, blob)) = slab.node::<Leaf>(leaf).blobs(rest.clone()).next() else {
                 break;
             };
+            long_bytes += slab.node::<Leaf>(leaf).entry(index).long_bytes();
             self.free_blob(slab, blob);
             rest.start = index + 1;
         }
         slab.node_mut::<Leaf>(leaf).remove(indexes);
+        long_bytes
     }
 
     fn free_blob(&mut self, slab: &mut Slab, first: Handle) -> usize {

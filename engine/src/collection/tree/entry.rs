@@ -201,6 +201,12 @@ impl<'a> Entry<'a> {
         Handle(self.word(SEGMENT_AT))
     }
 
+    /// The length of a stub's name and value.
+    pub(super) fn long_bytes(self) -> usize {
+        debug_assert!(self.is_stub);
+        self.word(NAME_BYTES_AT) as usize + self.word(VALUE_BYTES_AT) as usize
+    }
+
     /// The leaf that an entry of the index names.
     #[inline]
     pub(super) fn indexed_leaf(self) -> Handle {

@@ -162,6 +162,9 @@ impl TreeMut<'_> {
                 let (other, meta) = (self.trees.take_spare(), self.slab.meta(parent));
                 self.inner(other).begin(meta, Handle::NONE);
                 self.move_children(parent, CHILDREN_MAX / 2..CHILDREN_MAX, other);
+                if self.slab.previous(left) == other {
+                    self.move_long_bytes(right, parent, other);
+                }
                 let key = self.inner(other).key(0).expect("it has children");
                 self.add_sibling(parent, other, key);
             }
@@ -180,6 +183,8 @@ impl TreeMut<'_> {
         self.inner(root).insert(0, 0, old, 0);
         let [one, other] = [old, sibling].map(|child| self.read().earliest_under(child));
         self.inner(root).set_earliest(one.min(other));
+        let [one, other] = [old, sibling].map(|child| self.read().long_bytes_under(child));
+        self.inner(root).long_bytes = one + other;
         replace_child(self.slab, item, old, root);
         self.slab.set_previous(old, root);
     }
@@ -243,6 +248,7 @@ impl TreeMut<'_> {
             let count = source.entries_count(slot..slot + 1);
             target.insert(target.count(), key, child, count);
             self.slab.set_previous(child, to);
+            self.move_long_bytes(child, from, to);
         }
         let earliest = self.inner(to).earliest().min(source.earliest());
         self.inner(to).set_earliest(earliest);

@@ -7,7 +7,7 @@ use crate::item::Meta;
 use crate::limits::NODE_BYTES;
 use crate::slab::{Handle, Plain};
 
-pub(super) const CHILDREN_MAX: usize = 63;
+pub(super) const CHILDREN_MAX: usize = 62;
 
 #[derive(Clone, Copy)]
 #[repr(C)]
@@ -16,6 +16,9 @@ pub(super) struct Inner {
     parent: u32,
     count: u16,
     earliest: [u8; DEADLINE_BYTES],
+    /// The bytes of the long elements under it.
+    pub(super) long_bytes: usize,
+    _unused: u64,
     /// The first is not used: that bound is in an ancestor. Those behind the last child are the highest number.
     keys: [u64; CHILDREN_MAX],
     children: [u32; CHILDREN_MAX],
@@ -30,6 +33,7 @@ unsafe impl Plain for Inner {}
 impl Inner {
     pub(super) fn begin(&mut self, meta: Meta, parent: Handle) {
         (self.meta, self.parent, self.count) = (meta.0, parent.0, 0);
+        self.long_bytes = 0;
         self.set_earliest(FieldDeadline::NEVER);
         self.keys.fill(u64::MAX);
     }

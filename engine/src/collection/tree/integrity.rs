@@ -51,6 +51,8 @@ impl Tree<'_> {
             );
             sum += count;
         }
+        let long_bytes = (0..inner.count()).map(|slot| self.long_bytes_under(inner.child(slot)));
+        assert_eq!(inner.long_bytes, long_bytes.sum(), "long bytes");
         sum
     }
 

@@ -14,6 +14,7 @@
 //! 4. The index of a sorted set has one entry for each member, which names the member's leaf.
 //! 5. The root of a dead tree has no parent, and is pinned.
 //! 6. An inner node's `earliest` is not later than those of its children, nor than the deadlines in its leaves.
+//! 7. An inner node's `long_bytes` is the sum over the stubs under it.
 
 mod dead;
 mod deadlines;
@@ -26,6 +27,7 @@ mod leaf;
 mod links;
 mod read;
 mod shrink;
+mod sizes;
 mod window;
 mod write;
 

@@ -245,37 +245,6 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// The bytes of the names and values with these ranks. Deadlines may count too.
-    pub(crate) fn bytes_of(self, ranks: Range<usize>) -> usize {
-        let (
-            Place {
-                mut leaf,
-                mut index,
-            },
-            mut left,
-            mut sum,
-        ) = (self.place_of(ranks.start), ranks.len(), 0);
-        loop {
-            let entries = self.leaf(leaf);
-            let indexes = index..entries.count().min(index + left);
-            left -= indexes.len();
-            sum += entries.text_bytes_of(indexes.clone()).unwrap_or_else(|| {
-                entries
-                    .entries(indexes)
-                    .map(|entry| entry.element(self.slab).bytes_count())
-                    .sum()
-            });
-            if left == 0 {
-                return sum;
-            }
-            (leaf, index) = (
-                self.neighbour(leaf, Direction::Forward)
-                    .expect("it has the ranks"),
-                0,
-            );
-        }
-    }
-
     // --- from leaf to leaf ---
 
     /// The last leaf under a node in this direction.

@@ -32,24 +32,29 @@ impl TreeMut<'_> {
         self.remove(self.read().place_of(ranks.start));
     }
 
-    /// Removes some of the entries under a node, but not all.
-    fn cut(&mut self, node: Handle, ranks: Range<usize>) {
+    /// Removes some of the entries under a node, but not all. Returns the bytes of the long ones.
+    fn cut(&mut self, node: Handle, ranks: Range<usize>) -> usize {
         let Some(&inner) = self.read().inner(node) else {
             return self.trees.remove_entries(self.slab, node, ranks);
         };
-        let mut end = inner.entries_count(0..inner.count());
+        let (mut end, mut long_bytes) = (inner.entries_count(0..inner.count()), 0);
         for slot in (0..inner.count()).rev() {
             let start = end - inner.entries_count(slot..slot + 1);
             let within = ranks.start.clamp(start, end) - start..ranks.end.clamp(start, end) - start;
             if within.len() == end - start {
+                if inner.long_bytes > 0 {
+                    long_bytes += self.read().long_bytes_under(inner.child(slot));
+                }
                 self.inner(node).remove(slot..slot + 1);
                 self.trees.bury(self.slab, inner.child(slot));
             } else if !within.is_empty() {
                 (self.inner(node)).set_entries_count(slot, end - start - within.len());
-                self.cut(inner.child(slot), within);
+                long_bytes += self.cut(inner.child(slot), within);
             }
             end = start;
         }
+        self.inner(node).long_bytes -= long_bytes;
+        long_bytes
     }
 
     /// Merges a node that is less than half full into a sibling, or removes it if it is empty.

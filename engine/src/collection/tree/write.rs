@@ -205,6 +205,8 @@ impl TreeMut<'_> {
         self.leaf(place.leaf).insert(place.index, entry);
         if let Some(blob) = entry.blob {
             self.slab.set_previous(blob, place.leaf);
+            let bytes = entry.name.len() + entry.value.len();
+            self.count_long_bytes(place.leaf, bytes.cast_signed());
         }
         if entry.deadline.is_set() {
             self.note_deadline(place.leaf, entry.deadline);
@@ -215,7 +217,9 @@ impl TreeMut<'_> {
     /// Removes an entry, but leaves its leaf where it is.
     #[inline]
     fn remove_at(&mut self, Place { leaf, index }: Place) {
-        self.trees.remove_entries(self.slab, leaf, index..index + 1);
+        if let bytes @ 1.. = self.trees.remove_entries(self.slab, leaf, index..index + 1) {
+            self.count_long_bytes(leaf, -bytes.cast_signed());
+        }
         self.count_entries(leaf, -1);
     }
 

@@ -2,7 +2,9 @@
 
 use fulmar_protocol::CommandError;
 use fulmar_shard::Keyspace;
-use fulmar_shard::{Collection, CollectionType, Direction, Element, FieldDeadline, Random};
+use fulmar_shard::{
+    Collection, CollectionType, Direction, Element, FieldDeadline, LEASED_BYTES_MIN, Random,
+};
 
 use super::reply::{Shown, reply_from, reply_one, texts_count};
 use super::reply::{framed, reserve_reply};
@@ -112,33 +114,54 @@ pub(super) fn reply_random(
         } else {
             count.min(live.len)
         };
-        (live, count, sample_size(all, count))
+        let has_long = all.long_bytes_of(0..all.len()) > LEASED_BYTES_MIN;
+        (live, count, sample_size(all, count), has_long)
     })?;
-    let Some((live, count, size)) = found else {
+    let Some((live, count, size, has_long)) = found else {
         call.reply.array(0);
         return Ok(());
     };
     call.keys.expect_work(count / 2)?;
     reserve_reply(call, key, size)?;
-    let writer = shown.begin(count, call.reply);
     if !repeats && count == live.len && live.gaps.is_empty() {
+        let writer = shown.begin(count, call.reply);
         return call.keys.visit(key, (0..count, Direction::Forward), |one| {
             writer.write(one, call.reply);
             true
         });
     }
-    let write = |all: &Collection<'_>, index| {
+    let distinct = match repeats {
+        true => Vec::new(),
+        false => distinct_ranks(random, count, live.len, &mut call.keys)?,
+    };
+    // Each call gives the same indexes.
+    let indexes = || {
+        let (mut random, distinct, len) = (random, &distinct, live.len);
+        (0..count).map(move |at| {
+            distinct
+                .get(at)
+                .copied()
+                .unwrap_or_else(|| random.below(len))
+        })
+    };
+    // The chosen elements can be much longer than the average.
+    if has_long {
+        let mut bytes = 0;
+        call.keys.peek_each(key, indexes(), |all, index| {
+            bytes += live.at(all, index).bytes_count();
+            true
+        })?;
+        let exact = framed(bytes, size.1);
+        if exact.0 > size.0 {
+            call.keys.release_reserved();
+            reserve_reply(call, key, exact)?;
+        }
+    }
+    let writer = shown.begin(count, call.reply);
+    call.keys.peek_each(key, indexes(), |all, index| {
         writer.write(live.at(all, index), call.reply);
         true
-    };
-    if repeats {
-        let mut random = random;
-        return call
-            .keys
-            .peek_each(key, (0..count).map(|_| random.below(live.len)), write);
-    }
-    let indexes = distinct_ranks(random, count, live.len, &mut call.keys)?;
-    call.keys.peek_each(key, indexes.into_iter(), write)
+    })
 }
 
 /// About the size of a reply with `count` random elements.

@@ -1,5 +1,6 @@
 //! Finds the places in a circle or a box.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
 use fulmar_shard::{Collection, Direction, Expiry, Purpose};
@@ -14,6 +15,10 @@ use crate::data::steps::{Pause, TextId, Texts};
 
 /// About what a place takes in a list of them and in the reply, beside its name.
 const PLACE_BYTES: usize = 200;
+/// A search for up to half as many places drops the others whenever it has found this many.
+const KEPT_MAX: usize = 2_048;
+/// No name is longer, except those that a sorted set counts as long.
+const SHORT_NAME_BYTES: usize = 256;
 /// Looking at so many members is faster than searching for a gap between them.
 const UNDIVIDED_MAX: usize = 24;
 
@@ -58,11 +63,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             [(STORE|STOREDIST) destination]")
         .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE`")
         .replies_with_data_if(stores_nothing)
-        .docs("3.2.0", COMPLEXITY, "Find or store the places around another"),
+        .docs("3.2.0", COMPLEXITY, "Find or store the places around a member"),
     read(("georadiusbymember_ro", -5), Group::Geo, SLOW, READ, |call| execute(call, Form::Member, false))
         .syntax("key member distance (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC]")
         .deprecated("6.2.0", "`GEOSEARCH`")
-        .docs("3.2.10", COMPLEXITY, "Find the places around another"),
+        .docs("3.2.10", COMPLEXITY, "Find the places around a member"),
 ];
 
 /// What follows the keys.
@@ -239,6 +244,33 @@ impl<'a> Search<'a> {
         Ok(1)
     }
 
+    /// The most places that it has at a time.
+    fn kept_max(&self) -> usize {
+        match self.count {
+            Some(count) if self.takes_any => count,
+            Some(count) if count <= KEPT_MAX / 2 => KEPT_MAX,
+            _ => usize::MAX,
+        }
+    }
+
+    fn compare(&self, one: &Found, other: &Found) -> Ordering {
+        match self.order {
+            Some(Direction::Backward) => other.distance.total_cmp(&one.distance),
+            _ => one.distance.total_cmp(&other.distance),
+        }
+    }
+
+    /// Drops the places that are beyond its count, and their names.
+    #[cold]
+    fn keep_best(&self, all: &mut Vec<Found>, names: &mut Texts) {
+        all.sort_by(|one, other| self.compare(one, other));
+        all.truncate(self.count.unwrap_or(usize::MAX));
+        let old = std::mem::take(names);
+        for found in all {
+            found.name = names.push(old.get(found.name));
+        }
+    }
+
     fn find(
         &self,
         keys: &mut Keyspace<'_>,
@@ -253,7 +285,7 @@ impl<'a> Search<'a> {
             Vec::new(),
             self.count.filter(|_| self.takes_any).unwrap_or(usize::MAX),
         );
-        let may_be_inside = bounds.filter();
+        let (may_be_inside, kept_max) = (bounds.filter(), self.kept_max());
         for ranks in candidates {
             keys.visit(
                 key,
@@ -266,6 +298,9 @@ impl<'a> Search<'a> {
                             .distance_within(bounds.centre, Point::of(score))
                             .filter(|_| all.len() < enough)
                     {
+                        if all.len() == kept_max {
+                            self.keep_best(&mut all, names);
+                        }
                         all.push(Found {
                             name: names.push(&member.name.bytes()),
                             score,
@@ -276,21 +311,8 @@ impl<'a> Search<'a> {
                 },
             )?;
         }
-        match self
-            .order
-            .or_else(|| (self.count.is_some() && !self.takes_any).then_some(Direction::Forward))
-        {
-            Some(Direction::Forward) => {
-                keys.sort(&mut all, |one, other| {
-                    one.distance.total_cmp(&other.distance)
-                })?;
-            }
-            Some(Direction::Backward) => {
-                keys.sort(&mut all, |one, other| {
-                    other.distance.total_cmp(&one.distance)
-                })?;
-            }
-            None => {}
+        if self.order.is_some() || self.count.is_some() && !self.takes_any {
+            keys.sort(&mut all, |one, other| self.compare(one, other))?;
         }
         all.truncate(self.count.unwrap_or(usize::MAX));
         Ok(all)
@@ -383,13 +405,20 @@ fn execute(call: &mut Call<'_>, form: Form, may_store: bool) -> Replied {
             .map(|ranks| bytes_of(&set, ranks.clone()))
             .sum()
     });
+    let long_bytes = set.map_or(0, |set| set.long_bytes_of(0..set.len()));
+    let kept_bytes = (search.kept_max())
+        .saturating_mul(PLACE_BYTES + 2 * SHORT_NAME_BYTES)
+        .saturating_add(2 * long_bytes);
     call.keys.expect_bytes(bytes)?;
     search
         .target
         .map(|target| call.require_key(target))
         .transpose()?;
-    call.keys
-        .reserve_for(source, bytes, Purpose::work_if(search.target.is_some()))?;
+    call.keys.reserve_for(
+        source,
+        bytes.min(kept_bytes),
+        Purpose::work_if(search.target.is_some()),
+    )?;
     call.keys.entry(source).read_collection(SortedSet, |_| ())?;
     let mut names = Texts::default();
     let all = search.find(&mut call.keys, source, (bounds, candidates), &mut names)?;

@@ -31,13 +31,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("xread", -4), Group::Stream, Flags::BLOCKING, behind_streams(SEARCHED_FROM[0]), |call| execute(call, false))
         .syntax("[COUNT count] [BLOCK timeout-ms] STREAMS key... (id|$)...")
         .blocks(|args| Ok(Read::parse(args, false)?.blocking))
-        .docs("5.0.0", "O(log² N + count) for each stream", "Read the entries behind an id, or wait for some"),
+        .docs("5.0.0", "O(log² N + count) for each stream", "Read the entries after an id, or wait for new entries"),
     write(("xreadgroup", -7), Group::Stream, Flags::BLOCKING, Repeat::Never, behind_streams(SEARCHED_FROM[1]),
         |call| execute(call, true))
         .syntax("GROUP group consumer [COUNT count] [BLOCK timeout-ms] [CLAIM idle-ms] [NOACK] STREAMS key... (id|>)...")
         .blocks(|args| Ok(Read::parse(args, true)?.blocking))
         .replies_with_data()
-        .docs("5.0.0", "O(log² N) for each entry", "Give a consumer new entries of its group, or its pending ones again"),
+        .docs("5.0.0", "O(log² N) for each entry", "Deliver new entries to a group's consumer, or redeliver its pending entries"),
 ];
 
 /// The arguments.
@@ -189,6 +189,7 @@ impl<'a> Read<'a> {
         let claimed = self
             .claim_ms
             .map_or(Ok(Vec::new()), |ms| self.oldest_pending(call, key, ms))?;
+        let (_, claimed_bytes) = steps::locate(call, key, claimed.iter(), |_, one| one.id)?;
         let chosen = peek(call, key, |stream| {
             let behind = match self.reader {
                 Some((group, _)) => books::group(stream, group)?.last_id,
@@ -198,9 +199,6 @@ impl<'a> Read<'a> {
             if ranks.is_empty() && claimed.is_empty() {
                 return None;
             }
-            let claimed_bytes = self.claim_ms.map_or(0, |_| {
-                stream.reply_bytes_of_named(claimed.iter().map(|one| one.id))
-            });
             Some((
                 Part::New(behind, ranks.len(), claimed),
                 claimed_bytes + stream.reply_bytes(ranks),

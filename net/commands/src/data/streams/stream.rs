@@ -325,17 +325,28 @@ impl<'a> Stream<'a> {
     pub(super) fn reply_bytes(&self, ranks: Range<usize>) -> usize {
         let (step, templates, mut sum) = (ranks.len().div_ceil(MEASURED_MAX), self.templates(), 0);
         if step > 1 {
-            return ranks
-                .step_by(step)
-                .map(|rank| templates.reply_bytes(self.all.at(rank).name))
-                .sum::<usize>()
-                .saturating_mul(step);
+            return self.sampled_reply_bytes(ranks, step);
         }
         self.all.visit(ranks, Direction::Forward, |record| {
             sum += templates.reply_bytes(record.name);
             true
         });
         sum
+    }
+
+    /// The stored size of long entries is known, so their samples only show by which factor a reply is longer.
+    fn sampled_reply_bytes(&self, ranks: Range<usize>, step: usize) -> usize {
+        let (templates, mut short, mut long, mut long_stored) = (self.templates(), 0, 1, 1);
+        for rank in ranks.clone().step_by(step) {
+            if let Some(record) = self.all.short_at(rank) {
+                short += templates.reply_bytes(record.name);
+            } else {
+                let record = self.all.at(rank).name;
+                long += templates.reply_bytes(record);
+                long_stored += record.len();
+            }
+        }
+        short * step + self.all.long_bytes_of(ranks) * (long * 16 / long_stored) / 16
     }
 
     pub(super) fn reply_entries(
@@ -349,14 +360,6 @@ impl<'a> Stream<'a> {
         self.visit(ranks, direction, |record| {
             Entry::decode(record).reply(&templates, reply);
         });
-    }
-
-    pub(super) fn reply_bytes_of_named(&self, ids: impl ExactSizeIterator<Item = Id>) -> usize {
-        let (step, templates) = (ids.len().div_ceil(MEASURED_MAX).max(1), self.templates());
-        step * ids
-            .step_by(step)
-            .map(|id| self.locate(id, None, &templates).1)
-            .sum::<usize>()
     }
 }
 
