@@ -385,6 +385,15 @@ def dumps_are_restored(context):
 
 
 @check(timeout=20, only="fulmar")
+def an_appended_dump_may_repeat_elements(context):
+    with context.serve() as server, Connection(server.port) as link:
+        link.ok("HSET", "more", "f", "new", "g", "other")
+        link.ok("HSET", "k", "f", "old")
+        link.ok("RESTORE", "k", 0, link.ok("DUMP", "more"), "APPEND")
+        require(link.ok("HMGET", "k", "f", "g") == [b"new", b"other"], "the fields")
+
+
+@check(timeout=20, only="fulmar")
 def stores_and_deletes_if_equal(context):
     """SET IFEQ and DELIFEQ come from Valkey, and MSETEX, DELEX and DIGEST from Redis 8, so the packaged referee lacks them."""
     long = "v" * 40_000

@@ -227,8 +227,9 @@ pub(super) fn decode(
     if STREAMS.contains(&form) {
         return streams::decode(form, input, allow, target);
     }
+    let is_appending = target.edit(|edit| Ok(!edit.view().is_empty()))?;
     if form >= VALKEY_TIMED_HASH {
-        return decode_timed_hash(form, input, allow, target);
+        return decode_timed_hash((form, is_appending), input, allow, target);
     }
 
     let is_sequence = matches!(
@@ -240,7 +241,11 @@ pub(super) fn decode(
         if index == 0 && edit.view().is_empty() {
             edit.reserve(count)?;
         }
-        let mut filler = Filler { edit, name: None };
+        let mut filler = Filler {
+            edit,
+            name: None,
+            is_appending,
+        };
         let is_plain =
             form <= SORTED_SET || form == LIST_OF_LISTPACKS && read_length(input)? == PLAIN_PART;
         let text = read_string(input, allow)?;
@@ -267,8 +272,15 @@ fn require_elements(target: &mut impl Target) -> Parsed<()> {
     target.edit(|edit| (!edit.view().is_empty()).then_some(()).ok_or(WRONG))
 }
 
+/// A payload must not repeat a name. One that is appended may replace the collection's elements.
+fn check_put(put: Put, is_appending: bool) -> Parsed<()> {
+    (put == Put::Added || is_appending)
+        .then_some(())
+        .ok_or(WRONG)
+}
+
 fn decode_timed_hash(
-    form: u8,
+    (form, is_appending): (u8, bool),
     input: &mut &[u8],
     allow: Allow<'_>,
     target: &mut impl Target,
@@ -279,9 +291,10 @@ fn decode_timed_hash(
         } else {
             FieldDeadline::NEVER
         };
-        (target.edit(|edit| edit.put_until(name, value, deadline))? == Put::Added)
-            .then_some(())
-            .ok_or(WRONG)
+        check_put(
+            target.edit(|edit| edit.put_until(name, value, deadline))?,
+            is_appending,
+        )
     })?;
     require_elements(target)
 }
@@ -327,6 +340,7 @@ pub(super) fn for_each_timed_field(
 struct Filler<'f, 'a, 'c> {
     edit: &'f mut CollectionEdit<'a, 'c>,
     name: Option<Vec<u8>>,
+    is_appending: bool,
 }
 
 impl Filler<'_, '_, '_> {
@@ -355,9 +369,7 @@ impl Filler<'_, '_, '_> {
     }
 
     fn add(&mut self, name: &[u8], value: &[u8]) -> Parsed<()> {
-        (self.edit.put(name, value)? == Put::Added)
-            .then_some(())
-            .ok_or(WRONG)
+        check_put(self.edit.put(name, value)?, self.is_appending)
     }
 }
 
