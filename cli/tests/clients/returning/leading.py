@@ -60,6 +60,21 @@ def a_former_primary_closes_caching_clients(context):
                 cluster.wait_ready()
 
 
+@check(timeout=60, **ONCE)
+def a_replica_invalidates_only_real_keys(context):
+    with Cluster(context, 3, layout="whole") as cluster:
+        primary, replica, _ = by_role(cluster)
+        write(primary, [("SET", "key", 1)], 1)
+        with replica.connect() as link:
+            link.ok("HELLO", 3)
+            link.ok("CLIENT", "TRACKING", "ON", "BCAST")
+            write(primary, [("DELMATCH", "k*"), ("SET", "last", 1)], 1)
+            names = []
+            while b"last" not in names:
+                names += link.reply()[1]
+            equal(set(names), {b"key", b"last"}, "the invalidated keys")
+
+
 def restart_beside(context, layout, **small_flags):
     """Restarts two large nodes in turn. Returns what the status then says of the third."""
     owners = 1 if layout == "whole" else 2 if small_flags.get("vote_only") else 3

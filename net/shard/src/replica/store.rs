@@ -420,10 +420,13 @@ impl Store for ShardStore<'_> {
     }
 
     fn delete(&mut self, range: Range, key: &[u8]) {
+        // A primary logs this name when it has only something to be acknowledged.
+        let is_placeholder = key == range.any_key().as_bytes();
         let key = self.key(range, key);
         // The primary may have had a key that was evicted here.
-        self.cache.delete(&key, self.time);
-        self.emit(|| Change::Key(&key, Cause::Replication, Effect::Deleted));
+        if self.cache.delete(&key, self.time) || !is_placeholder {
+            self.emit(|| Change::Key(&key, Cause::Replication, Effect::Deleted));
+        }
     }
 
     fn touch(&mut self, range: Range, key: &[u8]) {
