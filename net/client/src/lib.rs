@@ -54,8 +54,8 @@
 //! - With servers up to 0.3, reads of hot keys may be up to a second old (by default at most a quarter of a second), but they always
 //!   include the writes of this client: [`Options::hot_keys_interval`].
 //! - TLS needs the feature `tls`. Without it passwords are sent unencrypted, so use a network that you trust.
-//! - There are no transactions and no subscriptions, since connections are shared. [`Command`] executes
-//!   everything else.
+//! - Connections are shared, so there are no transactions, subscriptions or blocking pops, and no commands that
+//!   change a connection, such as `SELECT`. [`Command`] sends the other commands that have no method.
 //!
 //! # How it works
 //!

@@ -27,7 +27,7 @@ const BITFIELD_KEY: KeySpec =
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("setbit", 4), Group::Bitmap, STORES, Repeat::Never, Keys::first(&["RW", "access", "update"]), set_bit)
         .syntax("key offset (0|1)")
-        .docs("2.2.0", "O(1)", "Write one bit, and reply with the one before"),
+        .docs("2.2.0", "O(1)", "Write one bit, and reply with its old value"),
     read(("getbit", 3), Group::Bitmap, FAST, Keys::first(&["RO", "access"]), get_bit)
         .syntax("key offset")
         .docs("2.2.0", "O(1)", "Read one bit"),

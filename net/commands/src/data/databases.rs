@@ -28,7 +28,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("scan", -2), Group::Generic, SLOW, Keys::All(Merge::Cursor), scan)
         .syntax("cursor [MATCH pattern] [COUNT count] [TYPE type]")
         .tips(&["nondeterministic_output", "request_policy:special"])
-        .docs("2.8.0", "O(count)", "List some keys, and a cursor for the next"),
+        .docs("2.8.0", "O(count)", "List some keys, and return a cursor for the next call"),
     write(("flushall", -1), Group::Server, SLOW, Repeat::Never, Keys::All(Merge::Ok), flush_all)
         .syntax("[ASYNC|SYNC]")
         .only_categories(&[Category::Keyspace, Category::Dangerous])

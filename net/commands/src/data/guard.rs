@@ -30,7 +30,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .blocks(blocking)
         .replies_with_data()
         .ruled_like("getex")
-        .docs("7.4.0", "O(1)", "Get a key's value, or a stale one, or be the one caller that is told to compute it"),
+        .docs("7.4.0", "O(1)", "Read a value; if it is missing or stale, tell only one caller to compute it"),
 ];
 
 #[derive(Default)]

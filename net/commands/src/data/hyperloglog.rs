@@ -37,14 +37,14 @@ const SPARSE_VALUE_MAX: u8 = 32;
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("pfadd", -2), Group::HyperLogLog, STORES.and(FAST), Repeat::Never, Keys::first(&["RW", "insert"]), add)
         .syntax("key [element]...")
-        .docs("2.8.9", "O(1) for each element", "Add elements to an estimate"),
+        .docs("2.8.9", "O(1) for each element", "Add elements to a HyperLogLog"),
     read(("pfcount", -2), Group::HyperLogLog, SLOW, Keys::One(KeySpec::range(1, -1, 1, &["RW", "access"])), count)
         .syntax("key...")
         .docs("2.8.9", "O(keys)", "Estimate the number of different elements of all keys"),
     write(("pfmerge", -2), Group::HyperLogLog, STORES, Repeat::Never,
         Keys::Together(&[KeySpec::at(1, &["RW", "access", "insert"]), KeySpec::range(2, -1, 1, &["RO", "access"])]), merge)
         .syntax("destination [key]...")
-        .docs("2.8.9", "O(keys)", "Add other estimates to one"),
+        .docs("2.8.9", "O(keys)", "Merge HyperLogLogs into the destination"),
 ];
 
 /// The index of a register that is not 0, and its value.

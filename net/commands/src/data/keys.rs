@@ -39,13 +39,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key destination")
         .may_take_steps()
         .reads_strings(|_| true)
-        .docs("1.0.0", "O(size) at most", "Give a key another name, replacing what has that name"),
+        .docs("1.0.0", "O(size) at most", "Rename a key, overwriting the destination"),
     write(("renamenx", 3), Group::Generic, FAST, Repeat::Never,
         Keys::Together(&[RENAMED, KeySpec::at(2, &["OW", "insert"])]), rename_nx)
         .syntax("key destination")
         .may_take_steps()
         .reads_strings(|_| true)
-        .docs("1.0.0", "O(size) at most", "Give a key another name if that is free"),
+        .docs("1.0.0", "O(size) at most", "Rename a key, unless the destination exists"),
     write(("copy", -3), Group::Generic, STORES, Repeat::Never,
         Keys::Together(&[KeySpec::at(1, &["RO", "access"]), REPLACED]), copy)
         .syntax("key destination [DB database] [REPLACE]")
@@ -55,7 +55,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("move", 3), Group::Generic, FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), move_key)
         .syntax("key database")
         .reads_strings(|_| true)
-        .docs("1.0.0", "O(bytes) for a string, otherwise O(1)", "Put a key into another database if its name is free there"),
+        .docs("1.0.0", "O(bytes) for a string, otherwise O(1)", "Move a key to another database, unless the key exists there"),
     container("object", Group::Generic)
         .only_categories(&[])
         .docs("2.2.3", "That of the subcommand", "Inspect how a key is stored"),

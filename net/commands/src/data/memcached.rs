@@ -33,7 +33,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key verb options")
         .replies_with_data()
         .ruled_like("getex")
-        .docs("7.4.0", "O(1)", "Execute a read of a memcached client that changes a time to live"),
+        .docs("7.4.0", "O(1)", "Read a key and change its TTL for a memcached client"),
     write((Access::Set.name(), 5), Group::String, STORES, Repeat::If(is_plain_set), STORED, store)
         .syntax("key verb options value")
         .values(Span::one(4))

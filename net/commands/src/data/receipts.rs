@@ -13,11 +13,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |args| write_id(&args[1..]).map(ConnectionCommand::WriteId))
         .syntax("slot sequence")
         .ruled_like("ping")
-        .docs("7.4.0", "O(1)", "Name the next command, so that RECEIPT can tell what has become of it"),
+        .docs("7.4.0", "O(1)", "Give the next command an id, so that RECEIPT can report its outcome"),
     read(("receipt", 4), Group::Generic, FAST.and(Flags::NO_SCRIPT).and(Flags::NO_MULTI), Keys::first(&["RO", "access"]), receipt)
         .syntax("key slot sequence")
         .ruled_like("exists")
-        .docs("7.4.0", "O(1)", "Get the reply to a named write, or cancel the write if it was not executed"),
+        .docs("7.4.0", "O(1)", "Get the reply to a write sent with WRITEID, or cancel the write if it was not executed"),
 ];
 
 fn receipt(call: &mut Call<'_>) -> Replied {

@@ -31,7 +31,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .values(Span::one(2))
         .deprecated("6.2.0", "`SET` with the `!GET` argument")
         .replies_with_data()
-        .docs("1.0.0", "O(1)", "Store a string, and reply with the one before"),
+        .docs("1.0.0", "O(1)", "Store a string, and reply with the old value"),
     write(("setnx", 3), Group::String, STORES.and(FAST), Repeat::Never, Keys::first(&["OW", "insert"]), set_nx)
         .syntax("key value")
         .values(Span::one(2))
@@ -68,7 +68,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .values(Span::from(3, 2))
         .ruled_like("mset")
         .reads_strings(|_| false)
-        .docs("8.4.0", "O(keys)", "Set several keys with one time to live; with NX or XX all or none"),
+        .docs("8.4.0", "O(keys)", "Set several keys with one TTL; with NX or XX, set either all keys or none"),
 ];
 
 /// When SET stores at all.

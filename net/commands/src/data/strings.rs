@@ -34,7 +34,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key [IFEQ expected|IFNE expected|IFDEQ digest|IFDNE digest]")
         .values(Span::one(3))
         .ruled_like("getdel")
-        .docs("8.4.0", "O(bytes)", "Delete a key, if its value or its digest is, or is not, the given one"),
+        .docs("8.4.0", "O(bytes)", "Delete a key, optionally depending on a comparison of its value or digest"),
     read(("digest", 2), Group::String, FAST, Keys::first(&["RO", "access"]), digest)
         .syntax("key")
         .ruled_like("get")

@@ -36,7 +36,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("1.0.0", "O(all keys)", "Send a backup as an RDB file, and close the connection"),
     server(("psync", -3), Group::Server, SYNCS, |_| Err(NO_REDIS_REPLICAS))
         .syntax("replication-id offset")
-        .docs("2.8.0", "O(1)", "Fail with an error that names fulmar export"),
+        .docs("2.8.0", "O(1)", "Always fail, with an error that recommends fulmar export"),
 ];
 
 fn options<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {

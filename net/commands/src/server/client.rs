@@ -41,7 +41,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("(YES|NO)")
         .docs("6.0.0", "O(1)", "Say whether the next read is tracked"),
     server(("client|getredir", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::GetRedir)))
-        .docs("6.0.0", "O(1)", "Tell which client gets this one's invalidations"),
+        .docs("6.0.0", "O(1)", "Tell which client gets this connection's invalidations"),
     server(("client|no-evict", 3), Group::Connection, OPERATOR,
         |args| Ok(Command::Client(ClientCommand::NoEvict { on: on_or_off(&args[2..])? })))
         .syntax("(ON|OFF)")

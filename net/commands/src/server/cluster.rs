@@ -32,7 +32,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("cluster|failover", -2), Group::Cluster, CLUSTER_CHANGE,
         |args| Ok(Command::Cluster(ClusterCommand::Failover { argv: args })))
         .syntax("[FORCE|TAKEOVER]")
-        .docs("3.0.0", "O(1)", "Make this node the primary of all that it replicates"),
+        .docs("3.0.0", "O(1)", "Make this node the primary of all ranges that it replicates"),
     server(("cluster|getkeysinslot", 4), Group::Cluster, Flags::STALE,
         |args| Ok(Command::Cluster(ClusterCommand::GetKeysInSlot { slot: args[2], count: args[3] })))
         .syntax("slot count")
@@ -43,32 +43,32 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .reads_strings(|_| true)
         .syntax("key")
         .ruled_like("cluster|setslot")
-        .docs(FULMAR, "O(1)", "Between nodes: tell the version of a key that a client watches"),
+        .docs(FULMAR, "O(1)", "Internal: return a key's version to the node whose client WATCHes the key"),
     write(("cluster|reserve", 5), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, guards::reserve)
         .syntax("key owner version")
         .ruled_like("cluster|setslot")
-        .docs(FULMAR, "O(1)", "Between nodes: let writes to a key's range wait for a transaction"),
+        .docs(FULMAR, "O(1)", "Internal: reserve a key's range for a transaction, so that other writes wait"),
     write(("cluster|release", 5), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, guards::release)
         .reads_strings(guards::compares_value)
         .syntax("key owner version")
         .ruled_like("cluster|setslot")
-        .docs(FULMAR, "O(1)", "Between nodes: end a reservation as its transaction is executed"),
+        .docs(FULMAR, "O(1)", "Internal: end a CLUSTER RESERVE when its transaction is executed"),
     write(("cluster|delstep", -7), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, crate::data::matching::step)
         .syntax("key cursor count (DELETE|COUNT) pattern...")
         .ruled_like("cluster|reset")
-        .docs(FULMAR, "O(1)", "Between nodes: take a step of DELMATCH in a key's range"),
+        .docs(FULMAR, "O(1)", "Internal: run one step of another node's DELMATCH in a key's range"),
     read(("cluster|dumpstep", 4), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO", "access"])), crate::data::dump::range_step::step)
         .syntax("key cursor")
         .ruled_like("sync")
-        .docs(FULMAR, "O(1)", "Between nodes: take a step of SYNC in a key's range"),
+        .docs(FULMAR, "O(1)", "Internal: dump the next keys of a key's range for another node's SYNC"),
     read(("cluster|dumppart", 4), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO", "access"])), crate::data::dump::range_step::part)
         .syntax("key cursor")
         .ruled_like("sync")
-        .docs(FULMAR, "O(1) after the first", "Between nodes: read a part of a large key for SYNC"),
+        .docs(FULMAR, "O(1) for each part after the first", "Internal: dump a part of a large key for another node's SYNC"),
     server(("cluster|myshardid", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::MyShardId)))
         .ruled_like("cluster|myid")
         .tips(&["nondeterministic_output"])
-        .docs("7.2.0", "O(1)", "Tell the id that both endpoints of this node share"),
+        .docs("7.2.0", "O(1)", "Tell the shard id, which is the same at this node's RESP port and replica port"),
     server(("cluster|info", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::Info)))
         .tips(&["nondeterministic_output"])
         .docs("3.0.0", "O(1)", "Report the cluster's state as this node sees it"),
@@ -86,7 +86,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |args| Ok(Command::Cluster(ClusterCommand::Replicas { id: args[2] })))
         .syntax("node-id")
         .tips(&["nondeterministic_output"])
-        .docs("5.0.0", "O(ranges)", "Show the lines of a primary's replicas"),
+        .docs("5.0.0", "O(ranges)", "List a primary's replicas in the format of CLUSTER NODES"),
     server(("cluster|shards", 2), Group::Cluster, Flags::STALE,
         |_| Ok(Command::Cluster(ClusterCommand::Map(ClusterMap::Shards))))
         .tips(&["nondeterministic_output"])
@@ -101,15 +101,15 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |_| Ok(Command::Cluster(ClusterCommand::Map(ClusterMap::Slots))))
         .tips(&["nondeterministic_output"])
         .deprecated("7.0.0", "`CLUSTER SHARDS`")
-        .docs("3.0.0", "O(ranges)", "Show the slot map by slots"),
+        .docs("3.0.0", "O(ranges)", "Show the slot map by slot range"),
     server(("cluster|help", 2), Group::Cluster, ALWAYS, help)
         .docs("5.0.0", "O(1)", "List the subcommands"),
     server(("cluster|adopt", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Adopt)))
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Turn a side of a partition that has no quorum into a separate cluster"),
+        .docs(FULMAR, "O(1)", "Turn this node's side of a partition, which has no quorum, into a separate cluster"),
     server(("cluster|branch", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Branch)))
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Let this node start serving in a minority in the next 10 seconds, despite --minority refuse"),
+        .docs(FULMAR, "O(1)", "For 10 seconds, allow this node to start serving without a quorum, despite --minority refuse"),
     server(("cluster|digest", -3), Group::Cluster, CLUSTER_OPERATOR.and(Flags::NO_MULTI),
         |args| Ok(Command::Cluster(ClusterCommand::Digest { ranges: &args[2..] })))
         .syntax("range...")
@@ -123,11 +123,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("cluster|drain", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Drain)))
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Hand over all that this node has, and stop it"),
+        .docs(FULMAR, "O(1)", "Hand this node's ranges over to other nodes, and stop this node"),
     server(("cluster|freeze", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Freeze)))
         .with_all_shards()
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Pause this node's writes for 3 seconds, so that all nodes can stop at one point"),
+        .docs(FULMAR, "O(1)", "Pause this node's writes for 3 seconds, so that all nodes can stop in a consistent state"),
     server(("cluster|plain", 2), Group::Cluster, ALWAYS_FAST, |_| Ok(Command::Cluster(ClusterCommand::Plain)))
         .ruled_like("cluster|keyslot")
         .docs(FULMAR, "O(1)", "Let this connection use any key at this node"),
@@ -135,7 +135,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("(SPREAD|WHOLE) [FORCE]")
         .with_all_shards()
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Spread the keys over all nodes, or give all of them to one"),
+        .docs(FULMAR, "O(1)", "Spread the keys over all nodes, or make one node the primary of all keys"),
     server(("cluster|rebalance", -2), Group::Cluster, CLUSTER_CHANGE,
         |args| Ok(Command::Cluster(ClusterCommand::Rebalance { options: &args[2..] })))
         .syntax("[LIMIT count|CANCEL]")
@@ -158,7 +158,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("3.0.0", "O(1)", "Undo READONLY"),
     server(("asking", 1), Group::Cluster, Flags::FAST, |_| Ok(Command::Asking))
         .only_categories(&[Category::Connection])
-        .docs("3.0.0", "O(1)", "Reply with OK, for clients that follow ASK"),
+        .docs("3.0.0", "O(1)", "Reply with OK, for clients that handle ASK redirects"),
     server(("wait", 3), Group::Generic, SLOW, wait)
         .syntax("count timeout-ms")
         .only_categories(&[Category::Connection])

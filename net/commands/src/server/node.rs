@@ -80,7 +80,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .only_categories(&[Category::Dangerous])
         .ruled_like("info")
         .tips(&["nondeterministic_output"])
-        .docs("7.4.0", "O(nodes)", "Return all that the live page shows, as JSON"),
+        .docs("7.4.0", "O(nodes)", "Return the data of the live status page, as JSON"),
     container("hotkeys", Group::Server)
         .ruled_like("latency")
         .docs("8.6.0", "That of the subcommand", "A container for commands on hot keys"),
@@ -98,7 +98,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |args| Ok(Command::Latency(LatencyCommand::Histogram { names: &args[2..] })))
         .syntax("[command]...")
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
-        .docs("7.0.0", "O(commands)", "Tell how many calls took how long"),
+        .docs("7.0.0", "O(commands)", "Show a histogram of each command's latency"),
     server(("latency|history", 3), Group::Server, OPERATOR,
         |args| Ok(Command::Latency(LatencyCommand::History { event: args[2] })))
         .syntax("event")

@@ -68,11 +68,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.8.0", "O(channels)", "Count each channel's subscribers"),
     server(("pubsub|shardchannels", -2), Group::PubSub, PUBSUB, |args| channels(args, true))
         .syntax("[pattern]")
-        .docs("7.0.0", "O(channels)", "Name the channels of SSUBSCRIBE that have subscribers"),
+        .docs("7.0.0", "O(channels)", "List the channels that have SSUBSCRIBE subscribers"),
     server(("pubsub|shardnumsub", -2), Group::PubSub, PUBSUB,
         |args| Ok(Command::PubSub(PubSubCommand::NumSub { is_sharded: true, names: &args[2..] })))
         .syntax("[channel]...")
-        .docs("7.0.0", "O(channels)", "Count the subscribers of channels of SSUBSCRIBE"),
+        .docs("7.0.0", "O(channels)", "Count each channel's SSUBSCRIBE subscribers"),
 ];
 
 fn publish<'a>(args: &[&'a [u8]], is_sharded: bool) -> Parsed<Command<'a>> {

@@ -35,7 +35,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("sentinel|sentinels", 3), Group::Cluster, ALWAYS, |args| Ok(Command::Sentinel(SentinelCommand::Sentinels, Some(args[2]))))
         .syntax("name")
         .ruled_like(RULE)
-        .docs("2.8.4", "O(nodes)", "Describe the other nodes that answer these commands"),
+        .docs("2.8.4", "O(nodes)", "Describe the other nodes, which also act as Sentinels"),
     server(("sentinel|ckquorum", 3), Group::Cluster, ALWAYS, |args| Ok(Command::Sentinel(SentinelCommand::CheckQuorum, Some(args[2]))))
         .syntax("name")
         .ruled_like(RULE)
@@ -50,7 +50,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("sentinel|reset", 3), Group::Cluster, OPERATOR, |args| Ok(Command::Sentinel(SentinelCommand::Reset, Some(args[2]))))
         .syntax("pattern")
         .ruled_like("cluster|failover")
-        .docs("2.8.4", "O(names)", "Stop counting the nodes that are gone"),
+        .docs("2.8.4", "O(names)", "Remove dead nodes from the lists of Sentinels and replicas"),
     server(("sentinel|help", 2), Group::Cluster, ALWAYS, help)
         .ruled_like(RULE)
         .docs("6.2.0", "O(1)", "List the subcommands"),

@@ -29,9 +29,9 @@ const FROM_NUMBERED: Keys = Keys::Together(&[TARGET, KeySpec::counted(2, SOURCES
 
 /// A count with a limit looks at this many members at a time.
 const COUNTED_AT_ONCE: usize = 256;
-const OF_ALL: &str = "O(N log N) for the members of all keys";
-const OF_SMALLEST: &str = "O(log N) for each key and member of the smallest";
-const OF_FIRST: &str = "O(log N) for each key and member of the first";
+const OF_ALL: &str = "O(N log N) with N members in all keys";
+const OF_SMALLEST: &str = "O(keys × members of the smallest key × log N)";
+const OF_FIRST: &str = "O(keys × members of the first key × log N)";
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[

@@ -20,43 +20,43 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key... timeout")
         .blocks(|args| on_all_but_last(args).map(Some))
         .replies_with_data()
-        .docs("2.0.0", "O(keys + log N)", "Take the first element of the first list that has any, or wait for one"),
+        .docs("2.0.0", "O(keys + log N)", "Take the first element of the first non-empty list; block if all are empty"),
     write(("brpop", -3), Group::List, BLOCKS, Repeat::Never, BEFORE_TIMEOUT, |call| pop_one(call, End::RIGHT))
         .syntax("key... timeout")
         .blocks(|args| on_all_but_last(args).map(Some))
         .replies_with_data()
-        .docs("2.0.0", "O(keys + log N)", "Take the last element of the first list that has any, or wait for one"),
+        .docs("2.0.0", "O(keys + log N)", "Take the last element of the first non-empty list; block if all are empty"),
     write(("blmpop", -5), Group::List, BLOCKS, Repeat::Never, BEHIND_TIMEOUT, |call| pop_many(call, List))
         .syntax("timeout numkeys key... (LEFT|RIGHT) [COUNT count]")
         .blocks(|args| on_counted(args, List).map(Some))
         .replies_with_data()
-        .docs("7.0.0", "O(keys + log N + count)", "Take elements from the first list that has any, or wait for one"),
+        .docs("7.0.0", "O(keys + log N + count)", "Take elements from the first non-empty list; block if all are empty"),
     write(("blmove", 6), Group::List, BLOCKS.and(STORES), Repeat::Never, MOVED, move_one)
         .syntax("key destination (LEFT|RIGHT) (LEFT|RIGHT) timeout")
         .blocks(|args| on_source(args).map(Some))
         .replies_with_data()
-        .docs("6.2.0", "O(log N)", "Move an element from one list to another, or wait for one"),
+        .docs("6.2.0", "O(log N)", "Move an element from one list to another; block if the source is empty"),
     write(("brpoplpush", 4), Group::List, BLOCKS.and(STORES), Repeat::Never, MOVED, move_one)
         .syntax("key destination timeout")
         .blocks(|args| on_source(args).map(Some))
         .deprecated("6.2.0", "`BLMOVE`")
         .replies_with_data()
-        .docs("2.2.0", "O(log N)", "Move a list's last element to the beginning of another, or wait for one"),
+        .docs("2.2.0", "O(log N)", "Move a list's last element to the beginning of another list; block if the source is empty"),
     write(("bzpopmin", -3), Group::SortedSet, BLOCKS.and(FAST), Repeat::Never, BEFORE_TIMEOUT, |call| pop_one(call, End::MIN))
         .syntax("key... timeout")
         .blocks(|args| on_all_but_last(args).map(Some))
         .replies_with_data()
-        .docs("5.0.0", "O(keys + log N)", "Take the lowest member of the first sorted set that has any, or wait for one"),
+        .docs("5.0.0", "O(keys + log N)", "Take the lowest member of the first non-empty sorted set; block if all are empty"),
     write(("bzpopmax", -3), Group::SortedSet, BLOCKS.and(FAST), Repeat::Never, BEFORE_TIMEOUT, |call| pop_one(call, End::MAX))
         .syntax("key... timeout")
         .blocks(|args| on_all_but_last(args).map(Some))
         .replies_with_data()
-        .docs("5.0.0", "O(keys + log N)", "Take the highest member of the first sorted set that has any, or wait for one"),
+        .docs("5.0.0", "O(keys + log N)", "Take the highest member of the first non-empty sorted set; block if all are empty"),
     write(("bzmpop", -5), Group::SortedSet, BLOCKS, Repeat::Never, BEHIND_TIMEOUT, |call| pop_many(call, SortedSet))
         .syntax("timeout numkeys key... (MIN|MAX) [COUNT count]")
         .blocks(|args| on_counted(args, SortedSet).map(Some))
         .replies_with_data()
-        .docs("7.0.0", "O(keys), and O(log N) for each member", "Take members from the first sorted set that has any, or wait"),
+        .docs("7.0.0", "O(keys), and O(log N) for each member", "Pop from the first non-empty sorted set; block if all are empty"),
 ];
 
 /// Reads seconds as milliseconds; `None` is for ever.

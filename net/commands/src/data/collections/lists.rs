@@ -57,7 +57,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("1.0.0", "O(log N)", "Replace the element at an index"),
     write(("lrem", 4), Group::List, SLOW, Repeat::Never, REMOVED, remove)
         .syntax("key count element")
-        .docs("1.0.0", "O(N) to find the elements", "Remove elements that equal one"),
+        .docs("1.0.0", "O(N) to find the elements", "Remove elements that equal the given element"),
     write(("ltrim", 4), Group::List, SLOW, Repeat::Never, REMOVED, trim)
         .syntax("key start stop")
         .docs("1.0.0", "O(log N)", "Keep only a range of a list"),
@@ -73,7 +73,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("1.0.0", "O(log N + count)", "Read a range of a list"),
     read(("lpos", -3), Group::List, SLOW, READ, position)
         .syntax("key element [RANK index] [COUNT count] [MAXLEN length]")
-        .docs("6.0.6", "O(N)", "Find the indexes of elements that equal one"),
+        .docs("6.0.6", "O(N)", "Find the indexes of elements that equal the given element"),
 ];
 
 /// Adds an element at an end.

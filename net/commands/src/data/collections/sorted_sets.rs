@@ -17,7 +17,7 @@ use crate::arguments::is;
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("zadd", -4), Group::SortedSet, PUSHES, Repeat::Never, UPDATED, |call| add(call, Adding::default()))
         .syntax("key [NX|XX] [GT|LT] [CH] [INCR] (score member)...")
-        .docs("1.2.0", "O(log N) for each member", "Add members with their scores, or change these"),
+        .docs("1.2.0", "O(log N) for each member", "Add members with their scores, or update the scores of existing members"),
     write(("zincrby", 4), Group::SortedSet, FAST_STORES, Repeat::Never, INCREMENTED,
         |call| add(call, Adding { increments: true, ..Adding::default() }))
         .syntax("key number member")
@@ -49,10 +49,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("6.2.0", "O(log N) for each member", "Read the scores of several members"),
     read(("zrank", -3), Group::SortedSet, FAST, READ, |call| rank(call, Direction::Forward))
         .syntax("key member [WITHSCORE]")
-        .docs("2.0.0", "O(log N)", "Count the members before one"),
+        .docs("2.0.0", "O(log N)", "Tell a member's rank, lowest score first"),
     read(("zrevrank", -3), Group::SortedSet, FAST, READ, |call| rank(call, Direction::Backward))
         .syntax("key member [WITHSCORE]")
-        .docs("2.0.0", "O(log N)", "Count the members behind one"),
+        .docs("2.0.0", "O(log N)", "Tell a member's rank, highest score first"),
     read(("zrandmember", -2), Group::SortedSet, SLOW, READ,
         |call| reply_random(call, SortedSet, Some(("WITHSCORES", Shown::Scores))))
         .syntax("key [count [WITHSCORES]]")

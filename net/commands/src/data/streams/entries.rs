@@ -30,7 +30,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("xtrim", -4), Group::Stream, SLOW, Repeat::Never, REMOVED, trim)
         .syntax("key (MAXLEN [=|~] length|MINID [=|~] id) [LIMIT count] [KEEPREF|DELREF|ACKED]")
         .tips(ANY_OUTPUT)
-        .docs("5.0.0", "O(log² N); with DELREF or ACKED, for each entry and group", "Remove a stream's oldest entries"),
+        .docs("5.0.0", "O(log² N), or O(entries × groups × log² N) with DELREF or ACKED", "Remove a stream's oldest entries"),
     write(("xdel", -3), Group::Stream, FAST, Repeat::Never, REMOVED, delete)
         .syntax("key id...")
         .docs("5.0.0", "O(log² N) for each entry", "Remove entries"),

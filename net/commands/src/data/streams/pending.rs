@@ -20,7 +20,7 @@ const UPDATED: Keys = Keys::first(&["RW", "update"]);
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("xack", -4), Group::Stream, FAST, Repeat::Never, UPDATED, acknowledge)
         .syntax("key group id...")
-        .docs("5.0.0", "O(log² N) for each entry", "Remove entries from a group's pending ones"),
+        .docs("5.0.0", "O(log² N) for each entry", "Remove entries from a group's list of pending entries"),
     read(("xpending", -3), Group::Stream, SLOW, Keys::first(&["RO", "access"]), list)
         .syntax("key group [[IDLE idle-ms] (-|id) (+|id) count [consumer]]")
         .tips(ANY_OUTPUT)
