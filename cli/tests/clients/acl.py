@@ -166,6 +166,32 @@ def configured_passwords(context):
 
 
 @check(timeout=60, shards=(1,), only="fulmar")
+def a_password_of_config_set_can_be_revoked_at_any_node(context):
+    def valid(node):
+        with node.connect() as link:
+            return [word for word in ("first", "second", "third") if link.call("AUTH", word) == b"OK"]
+
+    def change(node, password, *command, expected):
+        with node.connect() as link:
+            link.ok("AUTH", password)
+            link.ok(*command)
+        wait_until(lambda: [valid(node) for node in cluster.nodes] == expected, 5, f"the passwords after {command}")
+
+    with Cluster(context, 2) as cluster:
+        one, other = cluster.nodes
+        for node in cluster.nodes:
+            node.terminate()
+        for node in cluster.nodes:
+            node.flags = {"requirepass": "first"}
+            node.start()
+        change(one, "first", "CONFIG", "SET", "requirepass", "second", expected=[["second"]] * 2)
+        other.terminate()
+        other.start()
+        change(other, "first", "ACL", "SETUSER", "default", ">third", "<second", expected=[["third"], ["first", "third"]])
+        change(other, "first", "ACL", "SETUSER", "default", ">first", expected=[["first", "third"]] * 2)
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
 def a_cut_off_node_brings_no_revoked_password_back(context):
     with Cluster(context, 3, network=Network()) as cluster:
         one, _, apart = cluster.nodes

@@ -183,7 +183,10 @@ fn any_pattern_reaches_other_nodes_and_files_unchanged() {
         let selector = format!(r#"("~{quoted}" "&{quoted}" "+select|{quoted}" +del)"#);
         let (mut users, mut other, mut loaded) = <(Users, Users, Users)>::default();
         users.set(b"u", &[&root, selector.as_bytes()]).unwrap();
-        other.adopt(&users.shared_line(b"u", None, false).unwrap(), None);
+        other.adopt(
+            &users.shared_line(b"u", None, false).unwrap(),
+            Default::default(),
+        );
         loaded.load(&users.to_file()).unwrap();
         assert_eq!((&other, &loaded), (&users, &users), "{selector}");
     }

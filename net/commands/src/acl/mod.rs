@@ -21,4 +21,4 @@ pub use catalogue::{CATEGORIES, commands_in};
 pub use credentials::Credentials;
 pub use fulmar_protocol::command::Denied;
 pub use user::{Password, RuleError, User};
-pub use users::{FileError, Users};
+pub use users::{Configured, FileError, Users};

@@ -338,18 +338,20 @@ impl User {
         line
     }
 
-    /// Adds the password of this node's configuration; without one, applies the rule `other` of another node.
-    pub(super) fn add_configured(&mut self, configured: Option<Password>, other: &[u8]) {
-        match configured {
-            Some(password) => self.add_password(password),
-            None => _ = self.set(other),
-        }
-    }
-
     /// Whether the two have a password in common.
-    pub fn shares_password(&self, other: &Self) -> bool {
+    pub(super) fn shares_password(&self, other: &Self) -> bool {
         let shared = |one| other.passwords.contains(one);
         self.takes_any || other.takes_any || self.passwords.iter().any(shared)
+    }
+
+    /// Whether the old user had some way to log in, and all of them still work.
+    pub fn keeps_passwords_of(&self, old: &Self) -> bool {
+        let is_kept = |one| self.passwords.contains(one);
+        self.is_on()
+            && match old.takes_any {
+                true => self.takes_any,
+                false => !old.passwords.is_empty() && old.passwords.iter().all(is_kept),
+            }
     }
 
     pub(super) fn add_password(&mut self, password: Password) {

@@ -18,6 +18,15 @@ pub struct Users {
     next_number: u64,
 }
 
+/// The password in a node's configuration. CONFIG SET does not change it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Configured {
+    /// Lines for other nodes have a mark in its place.
+    pub at_start: Option<Password>,
+    /// When the configuration was last read.
+    pub latest: Option<Password>,
+}
+
 /// What is wrong with a line of a user file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileError {
@@ -140,7 +149,7 @@ impl Users {
     }
 
     /// Applies a [line](Self::shared_line) of another node. Commands that only that node knows are ignored.
-    pub fn adopt(&mut self, line: &[u8], configured: Option<Password>) {
+    pub fn adopt(&mut self, line: &[u8], configured: Configured) {
         let mut words = line.split(|&byte| byte == b' ').skip(1);
         let Some(name) = words.next() else {
             return;
@@ -151,15 +160,18 @@ impl Users {
             .map_or(self.next_number, |user| user.number());
         let mut user = User::new(name, number);
         let rules: Vec<&[u8]> = words.collect();
-        let is_revoked =
-            configured.is_some_and(|own| !self.default_user().passwords().contains(&own));
+        let is_valid = |own: &Password| self.default_user().passwords().contains(own);
         for rule in merge_selectors(&rules).unwrap_or_default() {
-            match rule.strip_prefix(CONFIGURED) {
-                // The other node's password has replaced this node's, which must not come back.
-                Some(other @ [b'#', ..]) if is_revoked => _ = user.set(other),
-                Some([]) if is_revoked => {}
-                Some(other) => user.add_configured(configured, other),
-                None => _ = user.set(&rule),
+            let (rule, own) = match rule.strip_prefix(CONFIGURED) {
+                // A node without a password does not open the others.
+                Some(other @ b"nopass") => (other, configured.latest),
+                // If another password has replaced this node's, that must not come back.
+                Some(other) => (other, configured.at_start.filter(is_valid)),
+                None => (&rule[..], None),
+            };
+            match own {
+                Some(password) => user.add_password(password),
+                None => _ = user.set(rule),
             }
         }
         // Without a common password it may have been deleted and made again. Then connections of the old user

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use fulmar_cluster::NodeId;
-use fulmar_commands::acl::{FileError, Password, User, Users};
+use fulmar_commands::acl::{Configured, FileError, Password, User, Users};
 use fulmar_protocol::CommandError;
 
 use super::acl_log::AclLog;
@@ -33,8 +33,10 @@ pub(crate) struct Access {
     generation: AtomicU64,
     /// `requirepass`, for when a file says nothing of the default user.
     password: Mutex<Option<Password>>,
-    /// The same at the start. Records have a mark in its place, which each node reads as its own `password`.
+    /// The same at the start. Records have a mark in its place, which each node reads as its own.
     configured: Option<Password>,
+    /// The same when the configuration was last read.
+    reloaded: Mutex<Option<Password>>,
     file: Option<PathBuf>,
     log: Mutex<AclLog>,
     cluster: Option<Arc<ClusterUsers>>,
@@ -74,6 +76,7 @@ impl Access {
             generation: AtomicU64::new(0),
             password: Mutex::new(password),
             configured: password,
+            reloaded: Mutex::new(password),
             file: file.map(Path::to_owned),
             log: Mutex::default(),
             cluster: cluster.map(|(own, directory)| {
@@ -157,16 +160,24 @@ impl Access {
     ) -> Result<(), E> {
         self.update(|before, users| {
             change(users)?;
-            self.record_changes(before, users, self.host.unix_ms());
+            self.record_changes(before, users, self.host.unix_ms(), false);
             Ok(())
         })
     }
 
     /// ACL SETUSER.
     pub(crate) fn set_user(&self, name: &[u8], rules: &[&[u8]]) -> Result<(), CommandError> {
-        self.change(|users| {
+        let mut granted = rules.iter().filter_map(|rule| match rule {
+            [b'>', text @ ..] => Some(Password::new(text)),
+            [b'#', hash @ ..] => Password::from_hash(hash),
+            _ => None,
+        });
+        let grants_configured = granted.any(|one| Some(one) == self.configured);
+        self.update(|before, users| {
             users.set(name, rules)?;
-            (users.get(name)).map_or(Ok(()), |user| self.require_shareable(user))
+            (users.get(name)).map_or(Ok(()), |user| self.require_shareable(user))?;
+            self.record_changes(before, users, self.host.unix_ms(), grants_configured);
+            Ok(())
         })
     }
 
@@ -190,6 +201,7 @@ impl Access {
 
     /// Takes the password of a configuration that was read again. Without one the ACL file's default user counts, as at a start.
     pub(crate) fn reload_password(&self, password: Option<Password>) {
+        *lock(&self.reloaded) = password;
         if password.is_some() || self.file.is_none() {
             self.set_password(password);
             return self.save_seen_password(password);
@@ -217,7 +229,7 @@ impl Access {
                 users.remove_default_password(replaced);
                 users.add_default_password(configured);
                 // Only just later than the known record, so that changes made during this node's absence win.
-                self.record_changes(before, users, 0);
+                self.record_changes(before, users, 0, false);
                 Ok(())
             });
         }
@@ -319,7 +331,7 @@ impl Access {
                     tracing::warn!("the ACL file's edit of the user {name} is skipped, since a command has changed that user later; ACL LOAD applies the whole file");
                 }
             }
-            self.record_changes(before, users, edited_ms.unwrap_or_else(|| self.host.unix_ms()));
+            self.record_changes(before, users, edited_ms.unwrap_or_else(|| self.host.unix_ms()), false);
             Ok(())
         });
     }
@@ -427,13 +439,17 @@ impl Access {
         let Some(cluster) = &self.cluster else {
             return;
         };
+        let configured = Configured {
+            at_start: self.configured,
+            latest: *lock(&self.reloaded),
+        };
         let mut is_news = false;
         self.update_always(|users| {
             let mut records = lock(&cluster.records);
             let names = records.merge(text);
             is_news = !names.is_empty();
             for name in &names {
-                records.apply(name, users, *lock(&self.password));
+                records.apply(name, users, configured);
             }
         });
         if is_news {
@@ -441,11 +457,12 @@ impl Access {
         }
     }
 
-    fn record_changes(&self, before: &Users, after: &Users, unix_ms: u64) {
+    fn record_changes(&self, before: &Users, after: &Users, unix_ms: u64, grants_configured: bool) {
         if let Some(cluster) = &self.cluster {
             let author = Author {
                 node: cluster.own,
                 configured: self.configured,
+                grants_configured,
                 is_cut_off: cluster.is_cut_off.load(Ordering::Relaxed),
                 unix_ms,
             };

@@ -1,7 +1,7 @@
 //! The latest change of each of the cluster's users. The newest one wins, at all nodes alike.
 //!
-//! A record has the whole user. A node without a quorum may have missed a revocation, so its edits that keep a
-//! password count as made just after the record that it knows.
+//! A record has the whole user. A node without a quorum may have missed a revocation, so its edits that keep all
+//! passwords count as made just after the record that it knows.
 //!
 //! As text, for other nodes and the disk, a line for each user that was ever changed:
 //! ```text
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fulmar_cluster::NodeId;
-use fulmar_commands::acl::{Password, User, Users};
+use fulmar_commands::acl::{Configured, Password, User, Users};
 
 /// The most deleted users that are remembered, so that an older record does not bring them back.
 const DELETED_MAX: usize = 10_000;
@@ -37,6 +37,8 @@ pub(crate) struct Author {
     pub(crate) node: NodeId,
     /// The password that it was started with.
     pub(crate) configured: Option<Password>,
+    /// The change names that password, and so means to make it valid.
+    pub(crate) grants_configured: bool,
     /// It is a member without a quorum.
     pub(crate) is_cut_off: bool,
     pub(crate) unix_ms: u64,
@@ -57,14 +59,13 @@ impl UserRecords {
             if edit.is_some_and(|(old, new)| Arc::ptr_eq(old, new)) {
                 continue;
             }
-            let line = after.shared_line(name, configured, is_replaced);
+            let line =
+                after.shared_line(name, configured, is_replaced && !author.grants_configured);
             if before.shared_line(name, configured, is_replaced) == line {
                 continue;
             }
             let mut unix_ms = author.unix_ms;
-            if author.is_cut_off
-                && edit.is_some_and(|(old, new)| new.is_on() && new.shares_password(old))
-            {
+            if author.is_cut_off && edit.is_some_and(|(old, new)| new.keeps_passwords_of(old)) {
                 let name = name.escape_ascii();
                 tracing::warn!(
                     "the user {name} was edited without a quorum; this edit is lost if the other nodes have changed that user meanwhile"
@@ -112,7 +113,7 @@ impl UserRecords {
     }
 
     /// Applies a user's record.
-    pub(crate) fn apply(&self, name: &[u8], users: &mut Users, configured: Option<Password>) {
+    pub(crate) fn apply(&self, name: &[u8], users: &mut Users, configured: Configured) {
         match self.0.get(name).map(|record| &record.line) {
             Some(Some(line)) => users.adopt(line, configured),
             Some(None) => _ = users.delete(name),
@@ -188,7 +189,7 @@ fn parse(line: &[u8]) -> Option<(&[u8], Record)> {
 #[cfg(test)]
 mod tests {
     use fulmar_cluster::NodeId;
-    use fulmar_commands::acl::{Password, Users};
+    use fulmar_commands::acl::{Configured, Password, Users};
 
     use super::{Author, DELETED_MAX, UserRecords};
 
@@ -227,6 +228,7 @@ mod tests {
             let author = Author {
                 node: NodeId(own),
                 configured: self.configured,
+                grants_configured: false,
                 is_cut_off: self.is_cut_off,
                 unix_ms,
             };
@@ -236,7 +238,14 @@ mod tests {
         fn hear(&mut self, other: &Self) {
             for text in other.records.texts(300) {
                 for name in self.records.merge(&text) {
-                    self.records.apply(&name, &mut self.users, self.configured);
+                    self.records.apply(
+                        &name,
+                        &mut self.users,
+                        Configured {
+                            at_start: self.configured,
+                            latest: self.configured,
+                        },
+                    );
                 }
             }
         }
@@ -299,6 +308,20 @@ mod tests {
                     "{edit}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_revocation_without_a_quorum_beats_earlier_edits() {
+        for (first, revocation) in [("on >old >new", "<old"), ("on nopass", ">new")] {
+            let (mut one, mut two) = (Node::default(), Node::default());
+            one.change(1, 100, set("ann", first));
+            two.hear(&one);
+            two.is_cut_off = true;
+            one.change(1, 200, set("ann", "+get"));
+            two.change(2, 300, set("ann", revocation));
+            one.hear(&two);
+            assert!(one.accepts("ann", "new") && !one.accepts("ann", "old"));
         }
     }
 
