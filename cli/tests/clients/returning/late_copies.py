@@ -97,6 +97,11 @@ def an_export_tells_of_the_keys_of_an_absent_node(context):
             equal(export(other), (0, False, True) if replicas else (1, True, False), f"with {replicas} replicas")
             bring_back(cluster, late)
             wait_until(lambda node=other: export(node) == (0, False, True), 20, "a whole export", 0.5)
+            if not replicas:
+                go_on_without(cluster, late)
+                wait_until(lambda node=other: export(node)[0] == 1, 20, "the node is missed again", 0.5)
+                write(other, [("FLUSHALL",)])
+                equal(export(other), (0, False, False), "after FLUSHALL")
 
 
 @check(timeout=100, **ONCE)

@@ -5,7 +5,7 @@
 //! ```
 //! Gaps reach followers and snapshots in *parts*: `until u64 | 0, records` or `until u64 | 1, head, missed nodes`.
 
-use super::changed_keys::{ChangedKeys, Forgotten, KeyChange, RecordCursor};
+use super::changed_keys::{ChangedKeys, Forgotten, KeyChange, RecordCursor, Scope};
 use crate::message::{Field, MessageError, structs};
 use crate::replication::limits::{GAPS_MAX, TRACKED_DELETIONS_MS, TRACKED_EMPTY_MS, TRACKED_MS};
 use crate::topology::CopyList;
@@ -97,10 +97,12 @@ impl Gaps {
             .flat_map(|gap| &gap.missed)
     }
 
-    /// Whether such a node has left within the last day, and could still bring its keys back.
+    /// Whether the range went on empty or half filled within the last day, and such a node could still bring its keys back.
     pub(in crate::replication) fn expect_late_node(&self) -> bool {
         self.iter().any(|gap| {
             !gap.missed.is_empty()
+                && gap.head.after == Point::default()
+                && !gap.changed.wide().any(|change| change.scope == Scope::All)
                 && gap.head.age_ms <= TRACKED_EMPTY_MS
                 && gap.changed.is_tracking()
         })
