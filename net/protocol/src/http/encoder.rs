@@ -380,6 +380,7 @@ fn status_of(error: &CommandError) -> Status {
         | CommandError::TooManyClients
         | CommandError::Loading
         | CommandError::TryAgain
+        | CommandError::OutcomeUnknown
         | CommandError::ClusterDown
         | CommandError::ClusterDownReadsOnly => Status::ServiceUnavailable,
         // The decoder has refused all other invalid requests.

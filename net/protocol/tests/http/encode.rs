@@ -178,10 +178,9 @@ fn errors_have_their_status() {
             );
         }
     }
-    assert_eq!(
-        respond(ReplyKind::Set, |e| e.error(&CommandError::Busy)).status,
-        503
-    );
+    for error in [CommandError::Busy, CommandError::OutcomeUnknown] {
+        assert_eq!(respond(ReplyKind::Set, |e| e.error(&error)).status, 503);
+    }
     assert_eq!(
         respond(ReplyKind::Set, |e| e.error(&CommandError::KeyTooLong)).status,
         414
