@@ -80,8 +80,8 @@ struct Message {
 enum Rest {
     /// It is copied into each receiver's output.
     Short(Box<[u8]>),
-    /// It is sent from where it is, and counts towards the memory limit by itself.
-    Long(Arc<Shared>),
+    /// Bytes that are copied, and then some that are sent from where they are. These count towards the memory limit by themselves.
+    Long(Box<(Vec<u8>, Arc<Shared>)>),
 }
 
 impl Message {
@@ -90,7 +90,10 @@ impl Message {
             .extend_from_slice(text_in(self.kind.heads, version));
         match &self.rest {
             Rest::Short(bytes) => out.bytes.extend_from_slice(bytes),
-            Rest::Long(shared) => out.append_shared(shared),
+            Rest::Long(long) => {
+                out.bytes.extend_from_slice(&long.0);
+                out.append_shared(&long.1);
+            }
         }
     }
 
@@ -99,7 +102,10 @@ impl Message {
         let head = self.kind.heads[0].len();
         match &self.rest {
             Rest::Short(bytes) => (head + bytes.len(), head + bytes.len()),
-            Rest::Long(shared) => (head + shared.bytes.len(), head),
+            Rest::Long(long) => (
+                head + long.0.len() + long.1.bytes.len(),
+                head + long.0.len(),
+            ),
         }
     }
 }
@@ -308,10 +314,32 @@ impl Pushes {
 
     /// A message of this kind, in which `rest` follows the head.
     pub(crate) fn message(&self, kind: &'static PushKind, rest: Vec<u8>) -> Push {
-        let (short_bytes, rest) = match rest.len() < LEASED_BYTES_MIN {
-            true => (rest.len(), Rest::Short(rest[..].into())),
-            false => (0, Rest::Long(Shared::new(rest, &self.memory.budget))),
-        };
+        match rest.len() < LEASED_BYTES_MIN {
+            true => self.push(kind, rest.len(), Rest::Short(rest[..].into())),
+            false => self.long_message(kind, Vec::new(), &self.share(rest)),
+        }
+    }
+
+    /// The long end of several messages.
+    pub(crate) fn share(&self, end: Vec<u8>) -> Arc<Shared> {
+        Shared::new(end, &self.memory.budget)
+    }
+
+    /// A message in which `start` and such an end follow the head.
+    pub(crate) fn long_message(
+        &self,
+        kind: &'static PushKind,
+        start: Vec<u8>,
+        end: &Arc<Shared>,
+    ) -> Push {
+        self.push(
+            kind,
+            start.capacity(),
+            Rest::Long(Box::new((start, Arc::clone(end)))),
+        )
+    }
+
+    fn push(&self, kind: &'static PushKind, short_bytes: usize, rest: Rest) -> Push {
         Push(Arc::new(Message {
             kind,
             rest,

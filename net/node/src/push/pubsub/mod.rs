@@ -27,6 +27,7 @@ use fulmar_engine::KeyHasher;
 use fulmar_protocol::command::{Publication, glob};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{ReplySink, node};
+use fulmar_shard::LEASED_BYTES_MIN;
 
 pub(crate) use self::key_events::{KeyEvents, names_key_events};
 use self::patterns::Patterns;
@@ -182,8 +183,17 @@ impl PubSub {
         }
         let mut part = self.part(message.channel);
         let mut count = 0;
+        let is_long = message.channel.len() + message.message.len() >= LEASED_BYTES_MIN;
+        let mut long_end = None;
         let mut send = |kind, words: &[&[u8]], subscribers: &Subscribers| {
-            let push = pushes.message(kind, encode(words));
+            let push = if is_long {
+                // The messages of all patterns share the channel and the text.
+                let (start, end) = words.split_at(words.len() - 2);
+                let end = long_end.get_or_insert_with(|| pushes.share(encode(end)));
+                pushes.long_message(kind, encode(start), end)
+            } else {
+                pushes.message(kind, encode(words))
+            };
             for client in subscribers.iter().filter(|client| is_meant(client)) {
                 pushes.send(&client.mailbox, push.clone());
                 count += 1;
