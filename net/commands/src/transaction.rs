@@ -730,11 +730,15 @@ fn is_stateless(spec: &CommandSpec) -> bool {
 
 /// Whether a command is left out once the reply is too long: one that may reply with stored data.
 fn may_reply_much(spec: &CommandSpec, args: &[&[u8]]) -> bool {
+    const LISTING: [&str; 7] = [
+        "|cat", "|dump", "|get", "|getuser", "|list", "|log", "|users",
+    ];
     match spec.scope {
-        // Those that scripts can't call change the connection or the server.
-        Scope::Connection => {
-            !spec.flags.contains(Flags::FAST) && !spec.flags.contains(Flags::NO_SCRIPT)
+        // Most of those that scripts can't call change the connection or the server.
+        Scope::Connection if spec.flags.contains(Flags::NO_SCRIPT) => {
+            LISTING.iter().any(|end| spec.name.ends_with(end))
         }
+        Scope::Connection => !spec.flags.contains(Flags::FAST),
         _ => spec.returns_data(args),
     }
 }

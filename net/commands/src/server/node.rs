@@ -21,13 +21,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .only_categories(&[Category::Connection])
         .docs("2.8.13", "O(1)", "Count the commands"),
     server(("command|docs", -2), Group::Server, ALWAYS,
-        |args| Ok(Command::Command(CommandCommand::Docs { names: &args[2..] })))
+        |args| Ok(Command::Command(CommandCommand::Docs { names: command_names(args)? })))
         .syntax("[command]...")
         .only_categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
         .docs("7.0.0", "O(commands)", "Tell the meaning and arguments of commands"),
     server(("command|info", -2), Group::Server, ALWAYS,
-        |args| Ok(Command::Command(CommandCommand::Info { names: &args[2..] })))
+        |args| Ok(Command::Command(CommandCommand::Info { names: command_names(args)? })))
         .syntax("[command]...")
         .only_categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
@@ -179,6 +179,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("monitor", 1), Group::Server, OPERATOR, |_| Ok(Command::Monitor))
         .docs("1.0.0", "O(1)", "Receive a line for each command of other clients"),
 ];
+
+/// The names that a client wants described. Each can add kilobytes to the reply.
+fn command_names<'a>(args: &'a [&'a [u8]]) -> Parsed<&'a [&'a [u8]]> {
+    const NAMES_MAX: usize = 2_048;
+    (Some(&args[2..]).filter(|names| names.len() <= NAMES_MAX)).ok_or(CommandError::Other(
+        "at most 2048 commands can be described at once",
+    ))
+}
 
 /// SLOWLOG GET: the number of entries is 10 by default, and -1 means all.
 fn slowlog_get<'a>(args: &[&[u8]]) -> Parsed<Command<'a>> {

@@ -1,5 +1,7 @@
 //! CONFIG GET and CONFIG SET: the parameters of Redis that mean something here.
 
+use std::collections::BTreeMap;
+
 use fulmar_commands::acl::Password;
 use fulmar_protocol::command::number::memory_bytes;
 use fulmar_protocol::command::{glob, number};
@@ -253,21 +255,23 @@ fn save_seconds(text: &[u8]) -> Option<u32> {
 
 /// Replies with the parameters that match any pattern, each once.
 pub(super) fn get(patterns: &[&[u8]], config: &NodeConfig, reply: &mut dyn ReplySink) {
-    let mut wanted: Vec<(&[u8], Parameter)> = Vec::new();
+    let mut wanted = BTreeMap::new();
     for &pattern in patterns {
+        let small = pattern.to_ascii_lowercase();
         // If a full name is given, the reply has the client's spelling.
         if !pattern.iter().any(|byte| b"[*?".contains(byte)) {
-            wanted.extend(Parameter::find(pattern).map(|parameter| (pattern, parameter)));
+            wanted.extend(Parameter::find(pattern).map(|parameter| (small, (pattern, parameter))));
             continue;
         }
-        let pattern = pattern.to_ascii_lowercase();
-        let named = Parameter::all().map(|(name, parameter)| (name.as_bytes(), parameter));
-        wanted.extend(named.filter(|(name, _)| glob::is_match(&pattern, name)));
+        for (name, parameter) in Parameter::all() {
+            let name = name.as_bytes();
+            if !wanted.contains_key(name) && glob::is_match(&small, name) {
+                wanted.insert(name.to_vec(), (name, parameter));
+            }
+        }
     }
-    wanted.sort_unstable_by_key(|&(name, _)| name);
-    wanted.dedup_by_key(|&mut (name, _)| name);
     reply.map(wanted.len());
-    for (name, parameter) in wanted {
+    for (name, parameter) in wanted.into_values() {
         reply.bulk(name);
         reply.bulk(parameter.value(config).as_bytes());
     }

@@ -76,7 +76,11 @@ impl Monitors {
                 break;
             }
             line.push_str(" \"");
-            quote(arg, &mut line);
+            let (shown, rest) = arg.split_at(arg.len().min(LINE_BYTES_MAX));
+            quote(shown, &mut line);
+            if !rest.is_empty() {
+                let _ = write!(line, "... ({} more bytes)", rest.len());
+            }
             line.push('"');
         }
         line.push_str("\r\n");

@@ -96,6 +96,10 @@ impl Scripts {
             declares_all_keys: declares_all_keys(text),
             is_loaded,
         };
+        // It would push out all others, and then itself.
+        if text.counted_bytes() > TEXTS_BYTES_MAX {
+            return;
+        }
         let mut known = lock(&self.known);
         match known.texts.get(&digest).map(|other| other.is_loaded) {
             None => known.bytes += text.counted_bytes(),

@@ -15,6 +15,10 @@ use fulmar_script::{Digest, Function};
 pub(super) const TEXTS_BYTES_MAX: usize = 1 << 20;
 /// A shorter text counts as this long.
 const TEXT_BYTES_MIN: usize = 256;
+/// What a function takes beside its name and description.
+const FUNCTION_BYTES: usize = 256;
+/// A loop can register any number of functions. So a library counts as at least this fraction of their memory.
+const FUNCTIONS_DIVISOR: usize = 8;
 /// The most deleted libraries that are remembered, so that an older record does not bring them back.
 const DELETED_MAX: usize = 1_024;
 
@@ -29,7 +33,11 @@ pub(crate) struct Library {
 
 impl Library {
     fn counted_bytes(&self) -> usize {
-        self.text.len().max(TEXT_BYTES_MIN)
+        let bytes_of = |one: &Function| {
+            FUNCTION_BYTES + one.name.len() + one.description.as_ref().map_or(0, Vec::len)
+        };
+        let functions_bytes: usize = self.functions.iter().map(bytes_of).sum();
+        (self.text.len().max(TEXT_BYTES_MIN)).max(functions_bytes / FUNCTIONS_DIVISOR)
     }
 
     /// What it adds to the map of all functions.

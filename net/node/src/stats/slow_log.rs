@@ -73,7 +73,7 @@ impl SlowLog {
             us,
             args: shortened(args),
             client,
-            client_name: client_name.into(),
+            client_name: client_name[..client_name.len().min(ARG_BYTES_MAX)].into(),
         });
         self.next_id += 1;
         let excess = self.commands.len().saturating_sub(count_max);
