@@ -151,6 +151,8 @@ pub(crate) struct Forward {
     pub(crate) is_untouched: bool,
     /// Its command or transaction has other parts, which may have run.
     pub(crate) is_one_of_several: bool,
+    /// It is a part of a transaction that only reads, so its reply may be dropped.
+    pub(crate) only_reads: bool,
     /// It is an attempt of a blocking command, which is not sent again once its client has gone.
     pub(crate) is_blocking: bool,
     /// It is a pop whose client waits for it, so it can be sent again with more room for its reply.
@@ -303,6 +305,7 @@ impl Forward {
             may_read_replica: false,
             is_untouched: false,
             is_one_of_several: false,
+            only_reads: false,
             is_blocking: false,
             may_get_offer: false,
             reply_need: None,
@@ -382,7 +385,7 @@ impl Forward {
 
     pub(crate) fn kind_of_reply(&self) -> Input {
         match self.id.map(CommandId::spec) {
-            _ if self.may_write() => Input::WriteReply,
+            _ if self.may_write() && !self.only_reads => Input::WriteReply,
             Some(spec) if spec.has_one_key && spec.group == Group::String => Input::NodeData,
             _ => Input::ReadReply,
         }

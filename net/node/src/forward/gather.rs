@@ -7,6 +7,7 @@
 mod merge;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
@@ -113,6 +114,8 @@ pub(crate) struct Gather {
     /// The error of a part that was refused or lost. It is the whole reply if no other has been executed.
     failure: Option<Vec<u8>>,
     deadline: Time,
+    /// The next commands of a combination were just added, and get the time of a new command.
+    has_new_batch: bool,
     /// The epoch in which parts were sent last, and when they can be sent again in the same.
     sent: Option<(Epoch, Time)>,
     /// The epoch by which the pieces were last placed, and the time then.
@@ -139,6 +142,7 @@ impl Gather {
             has_run_here: false,
             failure: None,
             deadline: since.plus_ms(FORWARD_MS_MAX),
+            has_new_batch: false,
             sent: None,
             placed: (Epoch(0), since),
         }
@@ -155,7 +159,14 @@ impl Gather {
             owner: Owner::Own,
             is_bound: false,
         };
-        self.commands.push(Whole::new(spec));
+        let mut whole = Whole::new(spec);
+        if spec.name.ends_with("subscribe") {
+            whole.replies_counts = match args.count() - 1 {
+                0 => 1..=usize::MAX,
+                count => count..=count,
+            };
+        }
+        self.commands.push(whole);
         self.unsent.push(Piece { label, args });
     }
 
@@ -247,10 +258,25 @@ impl Gather {
             .sum()
     }
 
+    /// About how much more its [reply](Self::reply) needs.
+    pub(crate) fn reply_bytes(&self) -> usize {
+        self.commands.iter().map(Whole::merged_bytes).sum()
+    }
+
+    /// Whether an error can replace all its replies, since it has no effect.
+    pub(crate) fn only_reads(&self) -> bool {
+        (self.commands.iter()).all(|one| {
+            one.spec.is_on_data() && !one.spec.is_write() && one.spec.scope != Scope::Script
+        })
+    }
+
     // --- parts ---
 
     /// Divides what is left by the present topology.
     pub(crate) fn next(&mut self, view: &View, now: Time) -> Next {
+        if std::mem::take(&mut self.has_new_batch) {
+            self.deadline = self.deadline.max(now.plus_ms(FORWARD_MS_MAX));
+        }
         let held_count = self.held_back.len();
         self.unsent.append(&mut self.held_back);
         if let Some(failure) = self
@@ -435,7 +461,7 @@ impl Gather {
                         !self.is_queue,
                     )));
                     let owner_of = |key: &[u8]| view.owner(Range::of(key));
-                    combination.for_each_command(|index, key, args| {
+                    combination.next_commands(|index, key, args| {
                         self.unsent.push(Piece::new(
                             piece.label.command,
                             owner_of(key),
@@ -552,7 +578,7 @@ impl Gather {
 
     /// Handles the answer to a part. One to an earlier command's is ignored.
     pub(crate) fn fill(&mut self, part: usize, reply: Reply) {
-        let Some(count) = self.in_flight.get(&part).map(Vec::len) else {
+        let Some(labels) = self.in_flight.get(&part) else {
             return;
         };
         let reply = match reply {
@@ -573,7 +599,12 @@ impl Gather {
             }
         };
         let replies = if self.is_queue {
-            let Some(replies) = split_replies(reply, count) else {
+            let counts_of = |label: &Option<Label>| match label {
+                Some(label) => self.commands[label.command].replies_counts.clone(),
+                None => 1..=1,
+            };
+            let counts = Vec::from_iter(labels.iter().map(counts_of));
+            let Some(replies) = split_replies(reply, &counts) else {
                 return self.fail(part, encode(&Failure::Unknown.into()));
             };
             replies
@@ -588,13 +619,12 @@ impl Gather {
             && !self.is_queue
             && let Some(combination) = &mut self.commands[0].combined
         {
-            combination.plan_round();
             // They get their owners when they are placed.
-            combination.for_each_command(|index, _, args| {
+            combination.next_commands(|index, _, args| {
                 self.unsent
                     .push(Piece::new(0, Owner::Own, vec![index], args));
             });
-            self.sent = None;
+            (self.sent, self.has_new_batch) = (None, true);
         }
     }
 
@@ -634,6 +664,14 @@ impl Gather {
         let error = encode(error);
         self.end_unsent(|_| true, &error);
         self.failure.get_or_insert(error);
+    }
+
+    /// Replaces the replies of all commands with an error.
+    pub(crate) fn fail_whole(&mut self, error: &CommandError) {
+        for whole in &mut self.commands[self.hidden_count..] {
+            *whole = Whole::new(whole.spec);
+            whole.add(Vec::new(), encode(error));
+        }
     }
 
     fn end_unsent(&mut self, is_meant: impl Fn(&Piece) -> bool, error: &[u8]) {
@@ -708,16 +746,40 @@ pub(crate) fn stays_last(spec: &CommandSpec) -> bool {
         )
 }
 
-/// Cuts the reply to EXEC into those of its commands, without a second copy of all. The last one gets what is left, since
-/// SUBSCRIBE has a reply for each channel.
-fn split_replies(mut all: Vec<u8>, count: usize) -> Option<Vec<Vec<u8>>> {
-    let mut rest = &all[..];
-    next_token(&mut rest).filter(|head| *head == Token::Array(count))?;
-    let starts = (0..count).map(|_| {
-        let start = all.len() - rest.len();
-        next_value(&mut rest).map(|_| start)
-    });
-    let (starts, mut replies) = (starts.collect::<Option<Vec<_>>>()?, vec![Vec::new(); count]);
+/// Where the replies of each command begin in the reply to EXEC. `counts` has how many each can have, unless it has failed.
+fn reply_starts(all: &[u8], counts: &[RangeInclusive<usize>]) -> Option<Vec<usize>> {
+    let mut rest = all;
+    next_token(&mut rest).filter(|head| *head == Token::Array(counts.len()))?;
+    let mut start = all.len() - rest.len();
+    let values = Vec::from_iter(std::iter::from_fn(|| next_value(&mut rest)));
+    // The first word of a subscription's reply is its command's name.
+    let name_of = |mut value| next_token(&mut value).and_then(|_| next_token(&mut value));
+    let (mut values, mut starts) = (&values[..], Vec::new());
+    let mut later_count: usize = counts.iter().map(RangeInclusive::start).sum();
+    for count in counts {
+        later_count -= count.start();
+        let count_max =
+            (values.len().saturating_sub(later_count)).clamp(*count.start(), *count.end());
+        let (first, others) = values.split_first()?;
+        let name = name_of(*first);
+        let own_count = 1 + others
+            .iter()
+            .take(count_max - 1)
+            .take_while(|other| name.is_some() && name_of(**other) == name)
+            .count();
+        starts.push(start);
+        start += values
+            .split_off(..own_count)?
+            .iter()
+            .map(|one| one.len())
+            .sum::<usize>();
+    }
+    Some(starts)
+}
+
+/// Cuts the reply to EXEC into those of its commands, without a second copy of all.
+fn split_replies(mut all: Vec<u8>, counts: &[RangeInclusive<usize>]) -> Option<Vec<Vec<u8>>> {
+    let (starts, mut replies) = (reply_starts(&all, counts)?, vec![Vec::new(); counts.len()]);
     for (reply, start) in replies.iter_mut().zip(starts).rev() {
         if start < all.len() / 2 {
             let before = all.drain(..start).collect();

@@ -20,7 +20,7 @@ pub(crate) enum ReplyForm {
     Resp(RespVersion),
     /// The same with all its bytes, for a reply that becomes a part of another.
     Part(RespVersion),
-    /// The same for a reply that gets its frames for another node later.
+    /// The same with a limit, as for a reply that gets its frames for another node later.
     Unframed(RespVersion, ReplyRoom),
     /// None: the client has turned replies off.
     Silent,

@@ -192,8 +192,11 @@ impl Budget {
 
     /// Whether the buffers may grow by so much, even if items must be evicted for that.
     pub fn fits_buffers(&self, bytes: usize) -> bool {
-        self.buffers_bytes().saturating_add(bytes)
-            <= (self.limit() / 4 * 3).max(OVERDRAFT_BYTES_MAX)
+        self.buffers_bytes().saturating_add(bytes) <= self.buffers_bytes_max()
+    }
+
+    fn buffers_bytes_max(&self) -> usize {
+        (self.limit() / 4 * 3).max(OVERDRAFT_BYTES_MAX)
     }
 
     fn allows(&self, bytes: usize, purpose: Purpose, held: &mut dyn Held) -> bool {
@@ -236,6 +239,15 @@ impl Budget {
         self.loan_bytes_max()
             .saturating_add_signed(self.obtainable_bytes(self.limit() / REPLY_DIVISOR))
             .max(SHORT_REPLY_BYTES)
+    }
+
+    /// How long this node's own part of a reply from several nodes may be. It is copied twice.
+    pub fn gathered_reply_room(&self) -> usize {
+        (self
+            .buffers_bytes_max()
+            .saturating_sub(self.buffers_bytes())
+            / 2)
+        .max(SHORT_REPLY_BYTES)
     }
 
     /// How long the reply to a forwarded write may be, if nothing can be reserved for it.

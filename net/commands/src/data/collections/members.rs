@@ -84,6 +84,10 @@ impl Members {
         });
     }
 
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.names.0.len() + size_of_val(&self.members[..])
+    }
+
     pub(super) fn len(&self) -> usize {
         self.members.len()
     }

@@ -1,5 +1,7 @@
 //! Merges the replies to the pieces of one command, as its row says. They stay in the client's version of RESP.
 
+use std::ops::RangeInclusive;
+
 use fulmar_cluster::Epoch;
 use fulmar_commands::Combination;
 use fulmar_commands::table::{CommandSpec, Merge};
@@ -13,6 +15,8 @@ const PARTLY_EXECUTED: &[u8] =
 /// A command, and the replies that its pieces have got.
 pub(super) struct Whole {
     pub(super) spec: &'static CommandSpec,
+    /// The number of its replies: a command such as SUBSCRIBE has one for each channel.
+    pub(super) replies_counts: RangeInclusive<usize>,
     /// Each with the indexes of its piece's keys.
     replies: Vec<(Vec<usize>, Vec<u8>)>,
     /// A piece that has no reply here may have been executed.
@@ -27,6 +31,7 @@ impl Whole {
     pub(super) fn new(spec: &'static CommandSpec) -> Self {
         Self {
             spec,
+            replies_counts: 1..=1,
             replies: Vec::new(),
             may_be_begun: false,
             divided_in: None,
@@ -61,6 +66,14 @@ impl Whole {
         size_of::<Self>()
             + self.combined.as_deref().map_or(0, Combination::heap_bytes)
             + self.replies.iter().map(one).sum::<usize>()
+    }
+
+    /// About the memory that merging needs beside that.
+    pub(super) fn merged_bytes(&self) -> usize {
+        match &self.combined {
+            Some(combination) => combination.reply_bytes(),
+            None => self.replies.iter().map(|(_, reply)| reply.len()).sum(),
+        }
     }
 
     /// Appends the reply. The outcome of a write is unknown if only some of its pieces were executed, or may have been.

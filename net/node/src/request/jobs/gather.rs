@@ -12,7 +12,7 @@ use fulmar_commands::table::{CommandId, Handler, Keys, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::Encoder;
-use fulmar_shard::{Bug, Outcome};
+use fulmar_shard::{Bug, Outcome, Purpose};
 use fulmar_shard::{Database, Databases};
 
 use super::retry::Retry;
@@ -29,6 +29,7 @@ use crate::request::{Client, Context, Job, Request, RunningJob, Stage};
 use crate::users::queued_user::QueuedUser;
 use crate::wire::form::ReplyForm;
 use crate::wire::pending::Pending;
+use crate::wire::reply_room::ReplyRoom;
 use crate::wire::segment::Shared;
 use crate::wire::translate::{LONG_REPLY_BYTES, append_reply};
 
@@ -130,9 +131,18 @@ impl Gathering {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt<Vec<u8>> {
+        let mut counted_bytes = self.gather.heap_bytes();
         while !self.gather.is_complete() {
             match self.run_next_parts(client, form, context) {
-                Ok(()) => {}
+                Ok(()) => {
+                    let grown_bytes = self.gather.heap_bytes().saturating_sub(counted_bytes);
+                    if grown_bytes > LONG_REPLY_BYTES {
+                        counted_bytes += grown_bytes;
+                        if let Err(error) = self.reserve(grown_bytes, context) {
+                            self.gather.give_up(&error);
+                        }
+                    }
+                }
                 Err(Halt::Wait(Event::Cluster)) if self.gather.is_late(context.now()) => {
                     self.gather.give_up(&CommandError::TryAgain);
                 }
@@ -145,10 +155,26 @@ impl Gathering {
             "nothing is executed after its reply"
         );
         self.gather.refuse_outdated(context.dispatcher.epoch());
+        if let Err(error) = self.reserve(self.gather.reply_bytes(), context) {
+            self.gather.fail_whole(&error);
+        }
         let random = context.dispatcher.host().random();
         Ok(self.gather.reply((form.version(), random), &mut |error| {
             context.dispatcher.count_error(error);
         }))
+    }
+
+    /// Makes room for replies until the end of this turn. Those of writes are never refused.
+    fn reserve(&self, bytes: usize, context: &mut Context<'_, '_>) -> Result<(), CommandError> {
+        if bytes <= LONG_REPLY_BYTES {
+            return Ok(());
+        }
+        let purpose = match self.gather.only_reads() {
+            true => Purpose::Work,
+            false => Purpose::OnlyCopy,
+        };
+        let charge = &mut context.dispatcher.memory.reserved;
+        (charge.reserve(bytes, purpose, context.tokens)).or(Err(CommandError::OutOfMemory))
     }
 
     fn run_next_parts(
@@ -181,6 +207,7 @@ impl Gathering {
             }
             Next::Others => {
                 context.require_room(view.topology().members().len())?;
+                let only_reads = self.gather.only_reads();
                 while let number = context.dispatcher.next_part()
                     && let Some(part) = self.gather.take_part(number)
                 {
@@ -201,6 +228,7 @@ impl Gathering {
                             forward.database = client.state.database;
                             forward.is_untouched = self.is_no_touch;
                             forward.is_one_of_several = part.is_one_of_several;
+                            forward.only_reads = only_reads;
                             forward.due_by(self.gather.deadline());
                         });
                 }
@@ -216,9 +244,10 @@ impl Gathering {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
+        let room = ReplyRoom::of(context.dispatcher.process().budget.gathered_reply_room() as u64);
         let (part, form) = (
             context.dispatcher.next_part(),
-            ReplyForm::Part(form.version()),
+            ReplyForm::Unframed(form.version(), room),
         );
         let reply = context.aside(Target::Part(part), |context| match &mut self.own {
             Some(split) => Ok(split.step(client, context)?),

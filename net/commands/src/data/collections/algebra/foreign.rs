@@ -2,7 +2,9 @@
 //!
 //! An intersection or a difference has only members of its *lead*: the smallest operand, or the first. So it takes three rounds:
 //! the sizes, then the lead and the short operands, and then the others, of which long ones are only asked for the lead's members.
+//! A round with many commands is sent in batches.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use fulmar_protocol::CommandError;
@@ -21,12 +23,23 @@ const SHORT_MEMBERS_MAX: usize = 128;
 /// The most bytes of a command that asks for members, and what each takes beside its name.
 const PROBE_BYTES_MAX: usize = 512 << 10;
 const MEMBER_BYTES: usize = 16;
+/// The most commands of a batch, and about the most bytes of its probes.
+const BATCH_COMMANDS_MAX: usize = 512;
+const BATCH_BYTES_MAX: usize = 2 << 20;
 
 /// A command with [combined](crate::table::Keys::Combined) keys, and what is known of them so far.
 pub struct Combination {
     spec: &'static CommandSpec,
     args: Vec<Vec<u8>>,
+    /// The distinct keys, as positions in `args`.
+    keys: Vec<usize>,
+    /// One for each of them.
     operands: Vec<Operand>,
+    /// For each key of the command, its operand's index.
+    indexes: Vec<usize>,
+    may_take_rounds: bool,
+    /// The operands before this one have got their commands of the present round.
+    asked_count: usize,
     /// The lead's members, if operands are asked for them.
     probed: Vec<Vec<u8>>,
     bytes: usize,
@@ -46,19 +59,26 @@ impl Combination {
     /// Without `may_take_rounds`, the first commands read all operands whole.
     pub fn new(spec: &'static CommandSpec, args: &[&[u8]], may_take_rounds: bool) -> Self {
         let has_lead = may_take_rounds && Operation::of(spec.name) != Operation::Union;
+        let (mut keys, mut by_name) = (Vec::new(), BTreeMap::new());
+        let index_of = |position: usize| {
+            *by_name.entry(args[position]).or_insert_with(|| {
+                keys.push(position);
+                keys.len() - 1
+            })
+        };
+        let indexes = spec.key_positions(args).map(index_of).collect();
+        let first_step = |_| match has_lead {
+            true => Operand::ToMeasure,
+            false => Operand::ToRead,
+        };
         Self {
             spec,
             args: args.iter().map(|arg| arg.to_vec()).collect(),
-            operands: spec
-                .keys_in(args)
-                .map(|_| {
-                    if has_lead {
-                        Operand::ToMeasure
-                    } else {
-                        Operand::ToRead
-                    }
-                })
-                .collect(),
+            operands: keys.iter().map(first_step).collect(),
+            keys,
+            indexes,
+            may_take_rounds,
+            asked_count: 0,
             probed: Vec::new(),
             bytes: args
                 .iter()
@@ -72,16 +92,47 @@ impl Combination {
         self.bytes
     }
 
-    /// Visits the commands of this round, each with its operand's index and key.
-    pub fn for_each_command(&self, mut visit: impl FnMut(usize, &[u8], &[&[u8]])) {
-        let args: Vec<_> = self.args.iter().map(Vec::as_slice).collect();
+    /// About how much more its reply needs, after the last round.
+    pub fn reply_bytes(&self) -> usize {
+        let sizes = self
+            .indexes
+            .iter()
+            .map(|&index| match &self.operands[index] {
+                Operand::Known(_, members) => members.heap_bytes(),
+                _ => 0,
+            });
+        2 * match Operation::of(self.spec.name) {
+            Operation::Union => sizes.sum(),
+            _ => sizes.max().unwrap_or(0),
+        }
+    }
+
+    /// Visits the commands of the next batch, each with its operand's index and key. All earlier ones must have their replies.
+    /// There are none if nothing is left to fetch.
+    pub fn next_commands(&mut self, mut visit: impl FnMut(usize, &[u8], &[&[u8]])) {
+        let is_wanted = |one: &Operand| {
+            matches!(
+                one,
+                Operand::ToMeasure | Operand::ToRead | Operand::ToProbe(_)
+            )
+        };
+        if !self.operands[self.asked_count..].iter().any(is_wanted) {
+            self.asked_count = 0;
+            self.plan_round();
+        }
         let probe = |name, key| {
             [name, key]
                 .into_iter()
                 .chain(self.probed.iter().map(Vec::as_slice))
                 .collect()
         };
-        for (index, key) in self.spec.keys_in(&args).enumerate() {
+        let (mut count, mut bytes) = (0, 0);
+        for index in self.asked_count..self.operands.len() {
+            if self.may_take_rounds && (count == BATCH_COMMANDS_MAX || bytes >= BATCH_BYTES_MAX) {
+                break;
+            }
+            let key = &self.args[self.keys[index]][..];
+            self.asked_count = index + 1;
             let command: Vec<&[u8]> = match (&self.operands[index], self.has_scores()) {
                 (Operand::ToMeasure, false) => vec![b"SCARD", key],
                 (Operand::ToMeasure, true) => vec![b"ZCARD", key],
@@ -91,6 +142,11 @@ impl Combination {
                 (Operand::ToProbe(_), true) => probe(&b"ZMSCORE"[..], key),
                 _ => continue,
             };
+            count += 1;
+            bytes += command
+                .iter()
+                .map(|arg| arg.len() + MEMBER_BYTES)
+                .sum::<usize>();
             visit(index, key, &command);
         }
     }
@@ -102,7 +158,6 @@ impl Combination {
         if reply.starts_with(b"-") && !is_wrong_type {
             return false;
         }
-        self.bytes += reply.len();
         let operand = match self.operands[index] {
             Operand::ToMeasure => match next_token(&mut reply) {
                 Some(Token::Integer(len)) => usize::try_from(len).ok().map(Operand::Measured),
@@ -117,12 +172,15 @@ impl Combination {
                 .decode_members(reply)
                 .map(|all| Operand::Known(all.len(), all)),
         };
+        if let Some(Operand::Known(_, members)) = &operand {
+            self.bytes += members.heap_bytes();
+        }
         self.operands[index] = operand.unwrap_or(Operand::Failed(CommandError::TryAgain));
         true
     }
 
-    /// Plans the next round, once all commands have their replies. It has no commands if nothing is left to fetch.
-    pub fn plan_round(&mut self) {
+    /// Plans the next round, once all commands have their replies.
+    fn plan_round(&mut self) {
         let len_of = |operand: &Operand| match *operand {
             Operand::Measured(len) | Operand::Known(len, _) => len,
             _ => 0,
@@ -169,10 +227,10 @@ impl Combination {
     }
 
     /// Replies to the command, after the last round.
-    pub fn reply(mut self, reply: &mut dyn ValueSink) {
+    pub fn reply(self, reply: &mut dyn ValueSink) {
         let args: Vec<_> = self.args.iter().map(Vec::as_slice).collect();
         let replied = Algebra::new(self.spec.name, &args).and_then(|mut algebra| {
-            let result = algebra.compute(&mut self.operands)?;
+            let result = algebra.compute(&mut &self)?;
             algebra.reply(result, reply, &mut AtOnce)
         });
         replied.unwrap_or_else(|error| reply.error(&error));
@@ -217,11 +275,11 @@ impl Combination {
     }
 }
 
-impl Operands for Vec<Operand> {
+impl Operands for &Combination {
     fn len(&mut self, index: usize) -> Parsed<usize> {
-        match self.get(index) {
-            Some(Operand::Known(len, _)) => Ok(*len),
-            Some(Operand::Failed(error)) => Err(error.clone()),
+        match &self.operands[self.indexes[index]] {
+            Operand::Known(len, _) => Ok(*len),
+            Operand::Failed(error) => Err(error.clone()),
             _ => Err(CommandError::TryAgain),
         }
     }
@@ -232,7 +290,7 @@ impl Operands for Vec<Operand> {
         (ranks, weight): (Range<usize>, f64),
         members: &mut Members,
     ) -> Replied {
-        if let Operand::Known(_, own) = &self[index] {
+        if let Operand::Known(_, own) = &self.operands[self.indexes[index]] {
             own.iter_from(ranks.start)
                 .take(ranks.len())
                 .for_each(|(name, score)| members.push(name, zero_if_nan(score * weight)));
@@ -246,7 +304,7 @@ impl Operands for Vec<Operand> {
         members: &mut Members,
         update: impl Fn(f64, Option<f64>) -> f64,
     ) -> Replied {
-        if let Operand::Known(_, own) = &self[index] {
+        if let Operand::Known(_, own) = &self.operands[self.indexes[index]] {
             members
                 .scores_mut()
                 .for_each(|(name, score)| *score = update(*score, own.score_of(name)));
@@ -255,4 +313,4 @@ impl Operands for Vec<Operand> {
     }
 }
 
-impl Pause for Vec<Operand> {}
+impl Pause for &Combination {}

@@ -1,0 +1,130 @@
+"""A short command that asks for very much stays within the memory limit, on one server and across nodes."""
+
+import contextlib
+import os
+import time
+
+from checks import check
+from cluster import Cluster
+from cluster_data import is_error
+from harness import require, status_field
+from keeping.data import send_all
+from redis_py import equal
+from resp import Connection, encode
+
+ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
+MIB = 1 << 20
+# With the fixed base, and the code of a debug build.
+LIMIT, PEAK_MAX = "64MiB", 150 * MIB
+
+
+def require_modest_peak(pid, what):
+    peak = status_field(pid, "VmHWM")
+    require(peak < PEAK_MAX, f"{what} took {peak // MIB} MiB")
+
+
+def transaction(link, commands):
+    send_all(link, [("MULTI",), *commands])
+    return link.call("EXEC")
+
+
+def tags_by_node(cluster):
+    """A hash tag of each node."""
+    holders, first = cluster.holders(), cluster.nodes[0]
+    tags = {holders[first.call_cluster("KEYSLOT", f"{{{number}}}")][0].index: f"{{{number}}}" for number in range(40)}
+    return [tags[node.index] for node in cluster.nodes]
+
+
+@check(timeout=60, **ONCE)
+def commands_on_the_server(context):
+    library = ("#!lua name=l{0}\nlocal d = 'x' for i = 1, 10 do d = d .. d end "
+               "for i = 1, 1000 do redis.register_function{{function_name = 'f{0}_' .. i, callback = function() end, description = d}} end")
+    with context.serve(max_memory=LIMIT) as server, Connection(server.port, 30) as link:
+        require(is_error(link.call("COMMAND", "INFO", *["client"] * 50_000), "ERR"), "COMMAND INFO")
+        equal(link.ok("CONFIG", "GET", *["*"] * 60_000), link.ok("CONFIG", "GET", "*"), "CONFIG GET")
+        equal(len(link.ok("CONFIG", "GET", "MAXCLIENTS", "maxclient*")), 2, "one parameter under two names")
+        replies = [link.call("FUNCTION", "LOAD", library.format(number)) for number in range(20)]
+        require(replies[0] == b"l0" and is_error(replies[-1], "ERR"), f"libraries of 1,000 functions: {replies[-1]}")
+        link.ok("FUNCTION", "FLUSH")
+        link.ok("FUNCTION", "LOAD", "#!lua name=long\nredis.register_function('f', function() end) --" + "x" * 1_000_000)
+        replies = transaction(link, [("FUNCTION", "LIST", "WITHCODE")] * 300)
+        require(is_error(replies[-1], "ERR", "OOM"), "FUNCTION LIST in a transaction")
+        require_modest_peak(server.pid, "a command on the server")
+
+
+@check(timeout=60, **ONCE)
+def a_script_that_is_too_long_for_the_cache_drops_no_other(context):
+    with context.serve() as server, Connection(server.port, 30) as link:
+        digest = link.ok("SCRIPT", "LOAD", "return 1")
+        link.call("SCRIPT", "LOAD", "return 2 --" + "x" * (17 * MIB))
+        equal(link.ok("SCRIPT", "EXISTS", digest), [1], "the short script")
+
+
+@check(timeout=60, **ONCE)
+def a_long_message_is_not_copied_for_each_reader(context):
+    message = os.urandom(3 * MIB)
+    with context.serve(max_memory=LIMIT) as server, contextlib.ExitStack() as stack:
+        link, monitor, *subscribers = (stack.enter_context(Connection(server.port, 30)) for _ in range(62))
+        for number, subscriber in enumerate(subscribers):
+            subscriber.ok("PSUBSCRIBE", f"[c{number}]*")
+        link.ok("SET", "key", 1)
+        equal(link.ok("PUBLISH", "c", message), len(subscribers), "receivers")
+        for number, subscriber in enumerate(subscribers):
+            require(subscriber.reply() == [b"pmessage", b"[c%d]*" % number, b"c", message], f"message {number}")
+        equal(link.ok("EXISTS", "key"), 1, "the key")
+        monitor.ok("MONITOR")
+        link.ok("EVAL", "return 1", 0, b"\x01" * (10 * MIB))
+        require(monitor.reply().endswith(b'more bytes)"'), "the monitor's line")
+        require_modest_peak(server.pid, "a message")
+
+
+@check(timeout=120, **ONCE)
+def reads_across_nodes(context):
+    with Cluster(context, 3, max_memory=LIMIT) as cluster, cluster.nodes[0].connect(60) as link:
+        own, other, third = tags = tags_by_node(cluster)
+        members = [f"{number:01000}" for number in range(400)]
+        small = [f"{other}small:{number}" for number in range(300)]
+        for name, commands in {
+            "SUNION": [("SUNION", other, *[own + "set"] * 800)],
+            "SINTER": [("SINTER", own + "set", *small)],
+            "SINTERCARD": [("MULTI",), ("SINTERCARD", 801, own + "set", *[other + "set"] * 800), ("EXEC",)],
+            "MGET of its own": [("MGET", other + "text", *[own + "text"] * 800)],
+            "MGET of others": [("MGET", own + "text", *[other + "text", third + "text"] * 400)],
+            "GET": [("MULTI",), *[("GET", tag + "text") for tag in tags] * 270, ("EXEC",)],
+        }.items():
+            send_all(link, [*(("SADD", tag + "set", *members) for tag in tags),
+                            *(("SET", tag + "text", os.urandom(400_000)) for tag in tags),
+                            *(("SADD", key, *range(810)) for key in small if name == "SINTER")])
+            link.send(b"".join(encode(*command) for command in commands))
+            reply = [link.reply() for _ in commands][-1]
+            if name.startswith("SINTER"):
+                equal(reply, [] if name == "SINTER" else [400], name)
+            require_modest_peak(cluster.nodes[0].pid, name)
+            time.sleep(0.3)
+
+
+@check(timeout=120, **ONCE)
+def set_algebra_on_many_keys_of_several_nodes(context):
+    keys = [f"set:{number}" for number in range(10_000)]
+    with Cluster(context, 3) as cluster, cluster.nodes[0].connect(60) as link:
+        send_all(link, [("SADD", key, key, "common") for key in keys])
+        equal(link.ok("SINTER", *keys, *keys[:9]), [b"common"], "SINTER")
+        equal(len(link.ok("SUNION", *keys)), len(keys) + 1, "SUNION")
+        equal(link.ok("ZUNION", 4, *keys[:2] * 2, "WEIGHTS", 1, 2, 4, 8, "WITHSCORES"),
+              [b"set:0", b"5", b"set:1", b"10", b"common", b"15"], "keys that are named twice")
+
+
+@check(timeout=60, **ONCE)
+def subscriptions_in_a_transaction_across_nodes(context):
+    with Cluster(context, 3) as cluster, context.serve() as single:
+        own, other, _ = tags_by_node(cluster)
+        commands = [("MULTI",), ("MSET", own, 1, other, 1), ("SUBSCRIBE", "x", "y", "z"), ("INCR", other), ("UNSUBSCRIBE", "x"),
+                    ("UNSUBSCRIBE", "y"), ("PSUBSCRIBE", "a", "b"), ("MGET", own, other), ("PUNSUBSCRIBE",), ("INCR", other),
+                    ("PUNSUBSCRIBE", "c", "d"), ("UNSUBSCRIBE",), ("DEL", own, other), ("EXEC",), ("ECHO", "end")]
+        replies = []
+        for port in cluster.nodes[0].port, single.port:
+            with Connection(port) as link:
+                link.send(b"".join(encode(*command) for command in commands))
+                # Patterns are left in any order.
+                replies.append(repr(list(iter(link.reply, b"end"))).replace("b'a'", "b'b'"))
+        equal(*replies, "the replies")
