@@ -193,18 +193,25 @@ impl<'p> Replay<'p> {
     }
 
     fn execute(&mut self, args: &[&[u8]]) {
-        if let Err(error) = self.keys.execute(self.database, args) {
+        let result = match args.first().and_then(|name| name.first()) {
+            // Streams keep the times of their deliveries and consumers.
+            Some(b'X' | b'x') => self.keys.execute_at(unix_ms(), self.database, args),
+            _ => self.keys.execute(self.database, args),
+        };
+        if let Err(error) = result {
             self.progress
                 .leave_out(args.get(1).copied().unwrap_or_default(), &error);
         }
     }
 
     fn add_library(&mut self, text: &[u8]) {
-        let name = text
+        let mut options = text
             .split(u8::is_ascii_whitespace)
-            .find_map(|word| word.strip_prefix(b"name="));
-        self.libraries
-            .insert(name.unwrap_or(text).to_vec(), text.to_vec());
+            .filter_map(|word| word.split_at_checked(5));
+        let name = options.find(|(option, _)| option.eq_ignore_ascii_case(b"name="));
+        let mut name = name.map_or(text, |(_, name)| name).to_vec();
+        name.retain(|byte| !b"\"'".contains(byte));
+        self.libraries.insert(name, text.to_vec());
     }
 
     pub(super) fn store(self, loader: &mut Loader<'_>) -> Done {

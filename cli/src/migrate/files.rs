@@ -68,7 +68,9 @@ impl Input {
 
     /// Whether it is an RDB file in which this property is 1.
     fn has_flag(&self, name: &str) -> bool {
-        let property = [name.as_bytes(), b"\xc0\x01"].concat();
+        // A key of that name has another byte before its length.
+        let length = u8::try_from(name.len()).expect("it is short");
+        let property = [&[0xfa, length], name.as_bytes(), b"\xc0\x01"].concat();
         self.head
             .windows(property.len())
             .any(|some| some == property)

@@ -43,12 +43,13 @@ fn for_each_database(
         match server.try_select(database)? {
             None => visit(server)?,
             Some(error) if error.contains("out of range") || error.contains("cluster mode") => {
-                break;
+                return Ok(None);
             }
             Some(error) => return Ok(next_with_keys(server, database)?.map(|next| (next, error))),
         }
     }
-    Ok(None)
+    let reason = format!("only {DATABASES_MAX} databases are read");
+    Ok(next_with_keys(server, DATABASES_MAX)?.map(|next| (next, reason)))
 }
 
 /// The first database from `first` on that has keys; `first` if the server does not tell.

@@ -90,6 +90,22 @@ impl Scratch {
         }
     }
 
+    /// The same at another Unix time, for a command that stores the time, and sets no TTL.
+    ///
+    /// # Errors
+    /// The text of its error.
+    pub fn execute_at(
+        &mut self,
+        unix_ms: i64,
+        database: u64,
+        args: &[&[u8]],
+    ) -> Result<(), String> {
+        let own_ms = std::mem::replace(&mut self.now.unix_ms, unix_ms);
+        let result = self.execute(database, args);
+        self.now.unix_ms = own_ms;
+        result
+    }
+
     /// Loads the wanted ranges from one stream of a snapshot. Returns the number of items that did not fit.
     /// `fetch` reads a string from flash.
     ///

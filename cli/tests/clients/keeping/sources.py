@@ -106,6 +106,45 @@ def append_only_directories(context):
 
 
 @check(timeout=60, **ONCE)
+def delivery_times_and_deleted_libraries_of_an_append_only_file(context):
+    with peer(context.referee, folder := tempfile.mkdtemp(), "--appendonly", "yes") as source, context.serve() as server:
+        send_all(source.link, [
+            ("XADD", "s", "1-1", "f", "v"), ("XGROUP", "CREATE", "s", "g", 0), ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">"),
+            ("FUNCTION", "LOAD", "#!lua NAME=\"gone\"\nredis.register_function('f', function() end)"), ("FUNCTION", "DELETE", "gone"),
+        ])
+        tool(context, server.port, "import", f"{folder}/appendonlydir")
+        with Connection(server.port) as link:
+            idle_ms = link.ok("XPENDING", "s", "g", "-", "+", 1)[0][2]
+            require(idle_ms < 60_000, f"the entry is idle for {idle_ms} ms")
+            require(link.ok("FUNCTION", "LIST") == [], "the library is back")
+
+
+@check(timeout=60, **ONCE)
+def odd_elements_keys_and_databases(context):
+    """Redis 7.0 and 8.8 differ in how they end a listpack's entry of this length."""
+    value = b"x" * 16_378
+    for binary in referees(context):
+        with (peer(binary, folder := tempfile.mkdtemp(), "--list-max-listpack-size", "-5", "--databases", "2000") as source,
+              context.serve() as server, Connection(server.port) as link):
+            send_all(source.link, [("SET", "aof-base", 1), ("SAVE",)])
+            tool(context, server.port, "import", f"{folder}/dump.rdb")
+            send_all(source.link, [("RPUSH", "l", "a", value, "b"), ("XADD", "s", "1-1", "f", value), ("SELECT", 1_500), ("SET", "far", 1)])
+            told = tool(context, server.port, "import", "--from", f"redis://127.0.0.1:{source.port}", "--scan", exit_code=1)
+            require("1500" in told, told)
+            require(link.ok("LRANGE", "l", 0, -1) == [b"a", value, b"b"], f"the list of {source.name}")
+            require(link.ok("XRANGE", "s", "-", "+") == [[b"1-1", [b"f", value]]], f"the stream of {source.name}")
+
+
+@check(timeout=60, **ONCE)
+def a_stream_whose_entries_exceed_a_value_together(context):
+    with (context.serve() as source, context.serve(max_value_size="1MiB") as target,
+          Connection(source.port) as one, Connection(target.port) as other):
+        send_all(one, [("XADD", "s", number, "f", "x" * (15_000 if 120 < number < 310 else 9)) for number in range(1, 451)])
+        piped(context, target.port, "import", "-", input=piped(context, source.port, "export", "-"))
+        require(other.ok("XRANGE", "s", "-", "+") == one.ok("XRANGE", "s", "-", "+"), "the entries differ")
+
+
+@check(timeout=60, **ONCE)
 def pipes_and_gzip(context):
     with peer(context.referee, tempfile.mkdtemp()) as source, context.serve() as server:
         fill(source.link, 100, large=700)

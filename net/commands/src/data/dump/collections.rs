@@ -474,12 +474,13 @@ pub(super) fn next_in_listpack<'a>(input: &mut &'a [u8]) -> Option<Cow<'a, [u8]>
         form @ 0xf1..=0xf4 => integer(input, [2, 3, 4, 8][form - 0xf1])?,
         _ => return None,
     };
-    input
-        .split_off(..back_length_bytes(before - input.len()))
-        .map(|_| entry)
+    // Older servers put a zero before some lengths.
+    let length = before - input.len();
+    let bytes = length.ilog2() as usize / 7 + 1 + usize::from(input.first() == Some(&0));
+    input.split_off(..bytes).map(|_| entry)
 }
 
-/// The size of the length that ends a listpack's entry.
+/// The size of the length that ends a listpack's entry, as Redis 7.0 expects it.
 pub(super) fn back_length_bytes(length: usize) -> usize {
     1 + [128, 16_383, 2_097_151, 268_435_455].partition_point(|&limit| limit <= length)
 }

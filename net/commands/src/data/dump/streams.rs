@@ -32,6 +32,8 @@ use crate::data::streams::stream::{self, Header, Stream};
 const DELETED: i64 = 1;
 const SAME_NAMES: i64 = 2;
 const ENTRIES_PER_NODE: usize = 100;
+/// Entries that would make a longer node get one each, since RESTORE takes a node only up to the longest value.
+const NODE_BYTES_MAX: usize = 512 << 10;
 /// A node that is sent in parts has fewer entries, since it must be in memory as a whole.
 const ENTRIES_PER_SMALL_NODE: usize = 8;
 /// About what a record of a group takes in a payload.
@@ -100,7 +102,8 @@ pub(super) struct Rest(VecDeque<Piece>);
 
 enum Piece {
     Bytes(Vec<u8>),
-    Entries(Range<usize>),
+    /// With the number of entries in each node.
+    Entries(Range<usize>, usize),
     /// Those of a group, with their times and counts.
     Pending(u32, Range<usize>),
     /// The ids of a consumer's.
@@ -110,11 +113,19 @@ enum Piece {
 impl Rest {
     pub(super) fn of(collection: &Collection<'_>) -> Self {
         let stream = Stream::new(*collection);
-        let mut rest = Self::behind_entries(&stream);
-        rest.0.push_front(Piece::Entries(stream.entries()));
-        rest.0
-            .push_front(Piece::Bytes(head_of(&stream, ENTRIES_PER_NODE)));
-        rest
+        let mut runs = Vec::new();
+        divide(collection, stream.entries(), &mut runs);
+        let nodes_count = runs
+            .iter()
+            .map(|(ranks, each)| ranks.len().div_ceil(*each))
+            .sum();
+        let mut pieces = VecDeque::from([Piece::Bytes(head_of(nodes_count))]);
+        pieces.extend(
+            runs.into_iter()
+                .map(|(ranks, each)| Piece::Entries(ranks, each)),
+        );
+        pieces.extend(Self::behind_entries(&stream).0);
+        Self(pieces)
     }
 
     fn behind_entries(stream: &Stream<'_>) -> Self {
@@ -136,17 +147,18 @@ impl Rest {
     /// Writes up to a node's worth of records; true if more are left.
     pub(super) fn step(&mut self, collection: &Collection<'_>, out: &mut Vec<u8>) -> bool {
         let stream = Stream::new(*collection);
-        let next = |ranks: &mut Range<usize>| {
-            let end = ranks.end.min(ranks.start + ENTRIES_PER_NODE);
+        let take = |ranks: &mut Range<usize>, count: usize| {
+            let end = ranks.end.min(ranks.start + count);
             std::mem::replace(&mut ranks.start, end)..end
         };
+        let next = |ranks: &mut Range<usize>| take(ranks, ENTRIES_PER_NODE);
         while let Some(piece) = self.0.front_mut() {
             match piece {
                 Piece::Bytes(bytes) => out.append(bytes),
-                Piece::Entries(ranks) | Piece::Pending(_, ranks) | Piece::Owned(ranks)
+                Piece::Entries(ranks, _) | Piece::Pending(_, ranks) | Piece::Owned(ranks)
                     if ranks.start == ranks.end => {}
-                Piece::Entries(ranks) => {
-                    let (ranks, templates) = (next(ranks), stream.templates());
+                Piece::Entries(ranks, each) => {
+                    let (ranks, templates) = (take(ranks, *each), stream.templates());
                     let mut node = Node::new(ranks.len());
                     stream.visit(ranks, Direction::Forward, |record| {
                         node.add(record, &templates);
@@ -225,7 +237,7 @@ pub(super) fn in_parts(
     let (mut rest, mut tail) = (Rest::behind_entries(&stream), Vec::new());
     while rest.step(all, &mut tail) {}
     let tail = Buffer::new(tail, Account::Commands, budget);
-    let mut head = Some(head_of(&stream, ENTRIES_PER_SMALL_NODE));
+    let mut head = Some(head_of(entries.len().div_ceil(ENTRIES_PER_SMALL_NODE)));
     let (mut left_count, mut node) = (entries.len(), None);
     let write: PartWriter = Box::new(move |record, out| {
         if let Some(head) = head.take() {
@@ -246,9 +258,26 @@ pub(super) fn in_parts(
     Some((entries.start - 1..entries.end, write))
 }
 
-fn head_of(stream: &Stream<'_>, entries_per_node: usize) -> Vec<u8> {
+/// Adds runs of these entries, each with the number of entries in its nodes.
+fn divide(all: &Collection<'_>, ranks: Range<usize>, runs: &mut Vec<(Range<usize>, usize)>) {
+    let each = if all.long_bytes_of(ranks.clone()) <= NODE_BYTES_MAX {
+        ENTRIES_PER_NODE
+    } else if ranks.len() <= ENTRIES_PER_NODE {
+        1
+    } else {
+        let middle = ranks.start + (ranks.len() / 2).next_multiple_of(ENTRIES_PER_NODE);
+        divide(all, ranks.start..middle, runs);
+        return divide(all, middle..ranks.end, runs);
+    };
+    match runs.last_mut() {
+        Some((last, same)) if *same == each => last.end = ranks.end,
+        _ => runs.push((ranks, each)),
+    }
+}
+
+fn head_of(nodes_count: usize) -> Vec<u8> {
     let mut head = vec![STREAMS[1]];
-    write_number(stream.len().div_ceil(entries_per_node) as u64, &mut head);
+    write_number(nodes_count as u64, &mut head);
     head
 }
 
