@@ -19,8 +19,8 @@ from harness import CheckFailed, Server, fulmar_command, redis_command, require,
 from http_curl import curl
 from password import talk
 from redis_py import equal
-from returning.setup import cut_off
 from resp import Closed, Connection, encode
+from returning.setup import cut_off
 
 ROUNDS = 30
 # Commands that need no permission.

@@ -2,12 +2,13 @@
 
 import contextlib
 import os
+import re
 import time
 
 from checks import check
 from cluster import Cluster
 from cluster_data import is_error
-from harness import require, status_field
+from harness import require, status_field, wait_until
 from keeping.data import send_all
 from redis_py import equal
 from resp import Connection, encode
@@ -128,3 +129,36 @@ def subscriptions_in_a_transaction_across_nodes(context):
                 # Patterns are left in any order.
                 replies.append(repr(list(iter(link.reply, b"end"))).replace("b'a'", "b'b'"))
         equal(*replies, "the replies")
+
+
+@check(timeout=120, **ONCE)
+def commands_that_must_not_empty_a_full_cache(context):
+    with context.serve(max_memory=LIMIT) as server, Connection(server.port, 30) as link:
+        send_all(link, [("SET", f"{number:015000}", os.urandom(100)) for number in range(4_500)])
+        send_all(link, [("RPUSH", "list", 1), ("SET", "value:1", os.urandom(MIB))])
+        count = link.ok("DBSIZE")
+        require(is_error(link.call("BLPOP", *range(100_000), 1), "OOM"), "BLPOP on 100,000 keys")
+        require(is_error(link.call("SORT", "list", "LIMIT", 0, 1, *["GET", "value:*"] * 250), "OOM"), "SORT")
+        cursor, seen = None, set()
+        while cursor != b"0":
+            cursor, keys = link.ok("SCAN", cursor or 0, "COUNT", 10_000)
+            seen.update(map(hash, keys))
+        left = link.ok("DBSIZE")
+        require(len(seen) >= left > count * 3 // 4, f"of {count} keys, {left} are left and {len(seen)} were listed")
+        require_modest_peak(server.pid, "one of the commands")
+
+
+@check(timeout=60, **ONCE)
+def names_and_patterns_of_clients_are_counted(context):
+    with context.serve(max_memory=LIMIT) as server, contextlib.ExitStack() as stack:
+        link, subscriber, *named = (stack.enter_context(Connection(server.port, 30)) for _ in range(202))
+
+        def require_counted(bytes_count, what):
+            wait_until(lambda: int(re.search(rb"used_memory:(\d+)", link.ok("INFO", "memory"))[1]) > bytes_count, 5, what)
+
+        for one in named:
+            one.ok("CLIENT", "SETNAME", "n" * 16_000)
+        require_counted(6 * 10**6, "the names are counted")
+        for number in range(20_000):
+            subscriber.ok("PSUBSCRIBE", f"user:{number}:*")
+        require_counted(15 * 10**6, "the patterns are counted")

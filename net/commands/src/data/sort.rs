@@ -308,6 +308,8 @@ fn execute(call: &mut Call<'_>, may_store: bool) -> Replied {
             |one, other| one.order(other, &texts),
         )?;
     }
+    // Even a page can have long values.
+    finder.purpose = Purpose::work_if(sort.target.is_some());
     let mut values = Vec::with_capacity(chosen.len());
     for index in 0..chosen.len() {
         let item = items[if sort.is_descending {

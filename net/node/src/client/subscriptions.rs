@@ -10,6 +10,8 @@ use super::state::Subscriptions;
 
 /// The memory of a subscription excluding its name, here and in the register.
 const SUBSCRIPTION_BYTES: usize = 160;
+/// What a pattern takes beside that, in the index of patterns.
+const PATTERN_BYTES: usize = 320;
 
 pub(crate) const KINDS: [ChannelKind; 3] = [
     ChannelKind::Channel,
@@ -77,7 +79,8 @@ impl Names {
             channels: channels.names.len(),
             patterns: patterns.names.len(),
             shard_channels: shard_channels.names.len(),
-            bytes: self.sets.iter().map(|set| set.bytes).sum(),
+            bytes: self.sets.iter().map(|set| set.bytes).sum::<usize>()
+                + patterns.names.len() * PATTERN_BYTES,
         }
     }
 }

@@ -1,8 +1,10 @@
 //! A node's part of a SCAN through a whole cluster. That goes range by range, so its cursor outlasts moves and failovers.
 
 use fulmar_cluster::{Range, RangeSet};
+use fulmar_engine::Item;
 use fulmar_engine::{cursor_of_range, range_of_cursor};
 
+use super::walk::SCAN_STEP_COUNT;
 use super::{KeyList, Keyspace, SCAN_COUNT_MAX, Value};
 use crate::Access;
 
@@ -79,21 +81,28 @@ impl Keyspace<'_> {
                 return (Some(start), found);
             };
             let is_of_term = start == RangeCursor::at(start.place(), write.term.0);
-            let place = if is_of_term { start.place() } else { 0 };
-            let next = shard.cache.scan_range(
-                database.range(range.index()),
-                place,
-                left_count,
-                self.now.time,
-                &mut |item| {
-                    left_count = left_count.saturating_sub(1);
+            let mut place = if is_of_term { start.place() } else { 0 };
+            loop {
+                let (step_count, mut seen_count) = (left_count.min(SCAN_STEP_COUNT), 0);
+                let mut visit = |item: Item<'_>| {
+                    seen_count += 1;
                     if is_wanted(item.key(), Value::of(&item)) {
                         found.push(item.key());
                     }
-                },
-            );
-            if next != 0 {
-                return (Some(RangeCursor::at(next, write.term.0)), found);
+                };
+                let number = database.range(range.index());
+                place =
+                    (shard.cache).scan_range(number, place, step_count, self.now.time, &mut visit);
+                left_count = if found.fills_page() {
+                    0
+                } else {
+                    left_count.saturating_sub(seen_count)
+                };
+                if place == 0 {
+                    break;
+                } else if left_count == 0 || seen_count < step_count {
+                    return (Some(RangeCursor::at(place, write.term.0)), found);
+                }
             }
         }
         (None, found)

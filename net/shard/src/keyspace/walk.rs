@@ -74,7 +74,15 @@ pub struct KeyList {
     ends: Vec<usize>,
 }
 
+/// SCAN looks at so many keys at a time, and ends its page once their names have so many bytes.
+pub(super) const SCAN_STEP_COUNT: usize = 128;
+const PAGE_BYTES: usize = 2 << 20;
+
 impl KeyList {
+    pub(super) fn fills_page(&self) -> bool {
+        self.bytes.len() >= PAGE_BYTES
+    }
+
     /// Appends a copy.
     pub fn push(&mut self, key: &[u8]) {
         self.bytes.extend_from_slice(key);
@@ -213,10 +221,10 @@ impl Keyspace<'_> {
         let home = range.map_or(visible.end, |range| self.shards.homes().home(range).index());
         let mut index = home.max(visible.start);
         let mut examined = 0;
-        while index < visible.end && examined < limit {
+        while index < visible.end && examined < limit && !found.fills_page() {
             let shard = &*self.shards.at(index);
             let mut visited = 0;
-            let rest = limit - examined;
+            let rest = (limit - examined).min(SCAN_STEP_COUNT);
             let time = self.now.time;
             let mut visit = |item: Item<'_>| {
                 visited += 1;

@@ -195,6 +195,12 @@ impl Budget {
         self.buffers_bytes().saturating_add(bytes) <= self.buffers_bytes_max()
     }
 
+    /// Whether a command may wait that takes so much meanwhile. Its wait may have no end, so it gets less than other buffers.
+    pub fn fits_blocked(&self, bytes: usize) -> bool {
+        bytes <= SHORT_REPLY_BYTES
+            || self.buffers_bytes() + bytes <= (self.limit() / 4).max(OVERDRAFT_BYTES_MAX)
+    }
+
     fn buffers_bytes_max(&self) -> usize {
         (self.limit() / 4 * 3).max(OVERDRAFT_BYTES_MAX)
     }
