@@ -28,10 +28,10 @@ excuses! {
     Failover: "internals/cluster.md", "A failover loses the writes that the replica lacks.";
     LostRange: "tasks/cluster.md", "`lost` counts ranges that had no complete copy";
     IncompleteCopy: "internals/cluster.md", "The range counts as lost in the last three cases, even if a late copy brings its keys back.";
-    SpareCopy: "tasks/layouts.md", "it may finish moving a range to the dead node, and delete the only other copy";
+    SpareCopy: "tasks/layouts.md", "it may finish moving a range to the dead node, and delete the copy on the old node";
     OtherSide: "tasks/cluster.md", "the branch's writes are discarded when the partition heals";
     OldSnapshot: "tasks/back-up.md", "it brings back values and locks that were deleted since";
-    Invalidated: "guarantees.md", "The key is dropped even if the other side has written it since";
+    Invalidated: "guarantees.md", "The key is dropped even if the side with the quorum has written it since";
     ProtectedKey: "guarantees.md", "All these keys keep the values that they have on the side with the quorum.";
     LateCopy: "tasks/back-up.md", "Late keys come back one by one, so a transaction may be restored in part.";
     NoMerges: "internals/merges.md", "Below format level 4 nothing is merged";
@@ -39,9 +39,9 @@ excuses! {
     FailedStore: "reference/memcached.md", "a `set` that finds no memory removes the old value";
     FailedGuardStore: "reference/guard.md", "Another caller may also be chosen if the first one fails to store its value for lack of memory.";
     FullMemory: "reference/memory.md", "Writes that need memory get `OOM`.";
-    UsedUpReserve: "reference/memory.md", "and the like use it, and get `OOM` only when it is gone";
+    UsedUpReserve: "reference/memory.md", "and the like use the reserve, and get `OOM` only when the reserve is used up";
     LongReply: "reference/memory.md", "`OOM`, and nothing is removed; ask for less at a time";
-    FullDisk: "tasks/back-up.md", "Each failure is logged with its cause, and the previous snapshot stays.";
+    FullDisk: "tasks/back-up.md", "or if the disk stalls for 30 s. Each failure is logged with its cause.";
     Unavailable: "reference/differences.md", "If the command has not reached its keys after 3 s, it gets `TRYAGAIN`.";
     SlowHandOver: "internals/cluster.md", "clients get TRYAGAIN within 3 s while the pause continues";
     MovingKeys: "reference/commands.md", "it gets `TRYAGAIN` if nodes join or leave, or ranges move, while the transaction runs";
@@ -53,7 +53,7 @@ excuses! {
     LateWrite: "reference/differences.md", "Such a write may still be executed later, even after writes that the client sends on its new connection.";
     NoReceipts: "internals/cluster.md", "Below format level 3 there are no receipts";
     BusyScript: "reference/scripts.md", "commands that need its shards get `BUSY`";
-    EndedScript: "reference/scripts.md", "It gets only one second if its server is stopping and will save no snapshot, or if the script is delaying a failover.";
+    EndedScript: "reference/scripts.md", "a script gets only one second instead of `--script-time-limit`: if it is delaying a failover, or if its server is stopping";
     BusyNode: "internals/cluster.md", "Their forwarded commands and connections then wait for it.";
     SharedLink: "internals/cluster.md", "Reads go on, unless they share a [connection between nodes]";
     StalledNode: "internals/cluster.md", "it executes nothing until there is new contact";
@@ -66,10 +66,10 @@ excuses! {
     LostMessage: "reference/differences.md", "`PUBLISH` and `SPUBLISH` reach all reachable nodes";
     OldFormatLevel: "tasks/upgrade.md", "scans may miss keys that move";
     LateRights: "tasks/secure.md", "Other nodes get them when they return.";
-    LateInvalidation: "reference/differences.md", "may have missed changes, so it too invalidates the keys that its clients have read";
-    ClockJump: "reference/types.md", "Unlike keys, fields expire early or late if the system clock is set.";
+    LateInvalidation: "reference/differences.md", "may have missed changes, so that node also sends invalidations for the keys that its clients have read";
+    ClockJump: "reference/types.md", "Unlike keys, fields expire early or late if someone changes the system clock.";
     ShiftedSnapshot: "tasks/back-up.md", "Setting the system clock between saving and loading shifts the TTLs.";
-    JobOnItsWay: "tasks/queues.md", "a job that was on its way to it is lost";
+    JobOnItsWay: "tasks/queues.md", "a job that was on its way from that node to a worker is lost";
 }
 
 /// What an excuse has to cover: some keys, as seen through some nodes, for some time.
