@@ -122,13 +122,31 @@ def subscriptions_in_a_transaction_across_nodes(context):
         commands = [("MULTI",), ("MSET", own, 1, other, 1), ("SUBSCRIBE", "x", "y", "z"), ("INCR", other), ("UNSUBSCRIBE", "x"),
                     ("UNSUBSCRIBE", "y"), ("PSUBSCRIBE", "a", "b"), ("MGET", own, other), ("PUNSUBSCRIBE",), ("INCR", other),
                     ("PUNSUBSCRIBE", "c", "d"), ("UNSUBSCRIBE",), ("DEL", own, other), ("EXEC",), ("ECHO", "end")]
-        replies = []
-        for port in cluster.nodes[0].port, single.port:
-            with Connection(port) as link:
-                link.send(b"".join(encode(*command) for command in commands))
-                # Patterns are left in any order.
-                replies.append(repr(list(iter(link.reply, b"end"))).replace("b'a'", "b'b'"))
-        equal(*replies, "the replies")
+        for version in 2, 3:
+            replies = []
+            for port in cluster.nodes[0].port, single.port:
+                with Connection(port) as link:
+                    link.ok("HELLO", version)
+                    link.send(b"".join(encode(*command) for command in commands))
+                    # Patterns are left in any order.
+                    replies.append(repr(list(iter(link.reply, b"end"))).replace("b'a'", "b'b'"))
+            equal(*replies, f"the replies in RESP{version}")
+
+
+@check(timeout=120, **ONCE)
+def what_fits_is_answered_across_nodes(context):
+    with Cluster(context, 2, max_memory=LIMIT, replicas=0) as cluster, cluster.nodes[0].connect(60) as link:
+        own, other = tags = tags_by_node(cluster)
+        send_all(link, [("RPUSH", own + "list", os.urandom(28_000)) for _ in range(1_000)])
+        first, popped, last = transaction(link, [("INCR", other), ("LPOP", own + "list", 1_000), ("INCR", own)])
+        equal((first, len(popped), last), (1, 1_000, 1), "a transaction with a long reply")
+        keys = [f"{tag}{number}" for number in range(3_500) for tag in tags]
+        send_all(link, [("SET", key, os.urandom(20_000)) for key in keys])
+        link.ok("SADD", own + "set", *(f"{number:01000}" for number in range(400)))
+        count = link.ok("DBSIZE")
+        equal(sum(map(len, link.ok("MGET", *keys[-300:]))), 6 * 10**6, "MGET on full nodes")
+        equal(len(link.ok("SUNION", other + "none", *[own + "set"] * 50)), 400, "SUNION on full nodes")
+        require(link.ok("DBSIZE") > count * 0.97, "the reads have evicted keys")
 
 
 @check(timeout=120, **ONCE)

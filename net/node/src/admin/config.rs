@@ -260,7 +260,9 @@ pub(super) fn get(patterns: &[&[u8]], config: &NodeConfig, reply: &mut dyn Reply
         let small = pattern.to_ascii_lowercase();
         // If a full name is given, the reply has the client's spelling.
         if !pattern.iter().any(|byte| b"[*?".contains(byte)) {
-            wanted.extend(Parameter::find(pattern).map(|parameter| (small, (pattern, parameter))));
+            if let Some(parameter) = Parameter::find(pattern) {
+                wanted.entry(small).or_insert((pattern, parameter));
+            }
             continue;
         }
         for (name, parameter) in Parameter::all() {

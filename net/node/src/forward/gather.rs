@@ -746,14 +746,17 @@ pub(crate) fn stays_last(spec: &CommandSpec) -> bool {
         )
 }
 
+/// The first word of a subscription's reply, which is its command's name.
+fn name_of(reply: &[u8]) -> Option<&[u8]> {
+    reply.split(|&byte| byte == b'\n').nth(2)
+}
+
 /// Where the replies of each command begin in the reply to EXEC. `counts` has how many each can have, unless it has failed.
 fn reply_starts(all: &[u8], counts: &[RangeInclusive<usize>]) -> Option<Vec<usize>> {
     let mut rest = all;
     next_token(&mut rest).filter(|head| *head == Token::Array(counts.len()))?;
     let mut start = all.len() - rest.len();
     let values = Vec::from_iter(std::iter::from_fn(|| next_value(&mut rest)));
-    // The first word of a subscription's reply is its command's name.
-    let name_of = |mut value| next_token(&mut value).and_then(|_| next_token(&mut value));
     let (mut values, mut starts) = (&values[..], Vec::new());
     let mut later_count: usize = counts.iter().map(RangeInclusive::start).sum();
     for count in counts {
@@ -761,11 +764,11 @@ fn reply_starts(all: &[u8], counts: &[RangeInclusive<usize>]) -> Option<Vec<usiz
         let count_max =
             (values.len().saturating_sub(later_count)).clamp(*count.start(), *count.end());
         let (first, others) = values.split_first()?;
-        let name = name_of(*first);
+        let name = name_of(first);
         let own_count = 1 + others
             .iter()
             .take(count_max - 1)
-            .take_while(|other| name.is_some() && name_of(**other) == name)
+            .take_while(|other| name.is_some() && name_of(other) == name)
             .count();
         starts.push(start);
         start += values

@@ -247,13 +247,12 @@ impl Budget {
             .max(SHORT_REPLY_BYTES)
     }
 
-    /// How long this node's own part of a reply from several nodes may be. It is copied twice.
+    /// How long this node's own part of a read from several nodes may be. It may evict, also for the copy that merges the parts.
     pub fn gathered_reply_room(&self) -> usize {
-        (self
+        let left_bytes = self
             .buffers_bytes_max()
-            .saturating_sub(self.buffers_bytes())
-            / 2)
-        .max(SHORT_REPLY_BYTES)
+            .saturating_sub(self.buffers_bytes());
+        self.reply_room().max(left_bytes / 2)
     }
 
     /// How long the reply to a forwarded write may be, if nothing can be reserved for it.

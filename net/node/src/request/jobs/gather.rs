@@ -12,7 +12,7 @@ use fulmar_commands::table::{CommandId, Handler, Keys, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::Encoder;
-use fulmar_shard::{Bug, Outcome, Purpose};
+use fulmar_shard::{Account, Bug, Charge, OVERDRAFT_BYTES_MAX, Outcome, Purpose};
 use fulmar_shard::{Database, Databases};
 
 use super::retry::Retry;
@@ -131,16 +131,16 @@ impl Gathering {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt<Vec<u8>> {
-        let mut counted_bytes = self.gather.heap_bytes();
+        // Between two steps, its connection counts what it has.
+        let mut charge = Charge::new(Account::Commands, &context.dispatcher.process().budget);
+        let counted_bytes = self.gather.heap_bytes();
         while !self.gather.is_complete() {
             match self.run_next_parts(client, form, context) {
                 Ok(()) => {
-                    let grown_bytes = self.gather.heap_bytes().saturating_sub(counted_bytes);
-                    if grown_bytes > LONG_REPLY_BYTES {
-                        counted_bytes += grown_bytes;
-                        if let Err(error) = self.reserve(grown_bytes, context) {
-                            self.gather.give_up(&error);
-                        }
+                    let grown_bytes =
+                        (self.gather.heap_bytes()).saturating_sub(counted_bytes + charge.bytes());
+                    if let Err(error) = self.reserve(grown_bytes, &mut charge, context) {
+                        self.gather.give_up(&error);
                     }
                 }
                 Err(Halt::Wait(Event::Cluster)) if self.gather.is_late(context.now()) => {
@@ -155,7 +155,12 @@ impl Gathering {
             "nothing is executed after its reply"
         );
         self.gather.refuse_outdated(context.dispatcher.epoch());
-        if let Err(error) = self.reserve(self.gather.reply_bytes(), context) {
+        // The parts are freed as soon as they are merged, so a modest copy needs no room.
+        let copied_bytes = self
+            .gather
+            .reply_bytes()
+            .saturating_sub(OVERDRAFT_BYTES_MAX);
+        if let Err(error) = self.reserve(copied_bytes, &mut charge, context) {
             self.gather.fail_whole(&error);
         }
         let random = context.dispatcher.host().random();
@@ -164,17 +169,20 @@ impl Gathering {
         }))
     }
 
-    /// Makes room for replies until the end of this turn. Those of writes are never refused.
-    fn reserve(&self, bytes: usize, context: &mut Context<'_, '_>) -> Result<(), CommandError> {
-        if bytes <= LONG_REPLY_BYTES {
-            return Ok(());
-        }
-        let purpose = match self.gather.only_reads() {
-            true => Purpose::Work,
-            false => Purpose::OnlyCopy,
-        };
-        let charge = &mut context.dispatcher.memory.reserved;
-        (charge.reserve(bytes, purpose, context.tokens)).or(Err(CommandError::OutOfMemory))
+    /// Makes room for replies, if possible without evicting. Those of writes are never refused.
+    fn reserve(
+        &self,
+        bytes: usize,
+        charge: &mut Charge,
+        context: &mut Context<'_, '_>,
+    ) -> Result<(), CommandError> {
+        let mut reserve = |purpose| charge.reserve(bytes, purpose, context.tokens).is_ok();
+        let has_room = bytes <= LONG_REPLY_BYTES
+            || match self.gather.only_reads() {
+                true => reserve(Purpose::Reply) || reserve(Purpose::Work),
+                false => reserve(Purpose::OnlyCopy),
+            };
+        has_room.then_some(()).ok_or(CommandError::OutOfMemory)
     }
 
     fn run_next_parts(
@@ -244,11 +252,15 @@ impl Gathering {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        let room = ReplyRoom::of(context.dispatcher.process().budget.gathered_reply_room() as u64);
-        let (part, form) = (
-            context.dispatcher.next_part(),
-            ReplyForm::Unframed(form.version(), room),
-        );
+        let form = match self.gather.only_reads() {
+            true => {
+                let bytes = context.dispatcher.process().budget.gathered_reply_room();
+                ReplyForm::Unframed(form.version(), ReplyRoom::of(bytes as u64))
+            }
+            // The other nodes may have executed their writes.
+            false => ReplyForm::Part(form.version()),
+        };
+        let part = context.dispatcher.next_part();
         let reply = context.aside(Target::Part(part), |context| match &mut self.own {
             Some(split) => Ok(split.step(client, context)?),
             None => client.execute_own(

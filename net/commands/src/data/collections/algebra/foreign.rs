@@ -35,8 +35,8 @@ pub struct Combination {
     keys: Vec<usize>,
     /// One for each of them.
     operands: Vec<Operand>,
-    /// For each key of the command, its operand's index.
-    indexes: Vec<usize>,
+    /// For each key of the command, its operand's index; `None` if a union of sets has it already.
+    indexes: Vec<Option<usize>>,
     may_take_rounds: bool,
     /// The operands before this one have got their commands of the present round.
     asked_count: usize,
@@ -60,11 +60,13 @@ impl Combination {
     pub fn new(spec: &'static CommandSpec, args: &[&[u8]], may_take_rounds: bool) -> Self {
         let has_lead = may_take_rounds && Operation::of(spec.name) != Operation::Union;
         let (mut keys, mut by_name) = (Vec::new(), BTreeMap::new());
+        let ignores_repeats =
+            spec.group == Group::Set && Operation::of(spec.name) == Operation::Union;
         let index_of = |position: usize| {
-            *by_name.entry(args[position]).or_insert_with(|| {
-                keys.push(position);
-                keys.len() - 1
-            })
+            let next = keys.len();
+            let index = *by_name.entry(args[position]).or_insert(next);
+            keys.extend((index == next).then_some(position));
+            (index == next || !ignores_repeats).then_some(index)
         };
         let indexes = spec.key_positions(args).map(index_of).collect();
         let first_step = |_| match has_lead {
@@ -94,16 +96,20 @@ impl Combination {
 
     /// About how much more its reply needs, after the last round.
     pub fn reply_bytes(&self) -> usize {
-        let sizes = self
-            .indexes
-            .iter()
-            .map(|&index| match &self.operands[index] {
-                Operand::Known(_, members) => members.heap_bytes(),
-                _ => 0,
-            });
+        let mut sizes =
+            (0..self.indexes.len()).map(|at| self.members_at(at).map_or(0, Members::heap_bytes));
         2 * match Operation::of(self.spec.name) {
             Operation::Union => sizes.sum(),
-            _ => sizes.max().unwrap_or(0),
+            Operation::Intersection => sizes.min().unwrap_or(0),
+            Operation::Difference => sizes.next().unwrap_or(0),
+        }
+    }
+
+    /// What is known of the command's key with this number.
+    fn members_at(&self, number: usize) -> Option<&Members> {
+        match &self.operands[self.indexes[number]?] {
+            Operand::Known(_, members) => Some(members),
+            _ => None,
         }
     }
 
@@ -277,9 +283,10 @@ impl Combination {
 
 impl Operands for &Combination {
     fn len(&mut self, index: usize) -> Parsed<usize> {
-        match &self.operands[self.indexes[index]] {
-            Operand::Known(len, _) => Ok(*len),
-            Operand::Failed(error) => Err(error.clone()),
+        match self.indexes[index].map(|index| &self.operands[index]) {
+            None => Ok(0),
+            Some(Operand::Known(len, _)) => Ok(*len),
+            Some(Operand::Failed(error)) => Err(error.clone()),
             _ => Err(CommandError::TryAgain),
         }
     }
@@ -290,7 +297,7 @@ impl Operands for &Combination {
         (ranks, weight): (Range<usize>, f64),
         members: &mut Members,
     ) -> Replied {
-        if let Operand::Known(_, own) = &self.operands[self.indexes[index]] {
+        if let Some(own) = self.members_at(index) {
             own.iter_from(ranks.start)
                 .take(ranks.len())
                 .for_each(|(name, score)| members.push(name, zero_if_nan(score * weight)));
@@ -304,7 +311,7 @@ impl Operands for &Combination {
         members: &mut Members,
         update: impl Fn(f64, Option<f64>) -> f64,
     ) -> Replied {
-        if let Operand::Known(_, own) = &self.operands[self.indexes[index]] {
+        if let Some(own) = self.members_at(index) {
             members
                 .scores_mut()
                 .for_each(|(name, score)| *score = update(*score, own.score_of(name)));
