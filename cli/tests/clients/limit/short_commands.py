@@ -167,16 +167,8 @@ def commands_that_must_not_empty_a_full_cache(context):
 
 
 @check(timeout=60, **ONCE)
-def names_and_patterns_of_clients_are_counted(context):
-    with context.serve(max_memory=LIMIT) as server, contextlib.ExitStack() as stack:
-        link, subscriber, *named = (stack.enter_context(Connection(server.port, 30)) for _ in range(202))
-
-        def require_counted(bytes_count, what):
-            wait_until(lambda: int(re.search(rb"used_memory:(\d+)", link.ok("INFO", "memory"))[1]) > bytes_count, 5, what)
-
-        for one in named:
-            one.ok("CLIENT", "SETNAME", "n" * 16_000)
-        require_counted(6 * 10**6, "the names are counted")
+def the_index_of_patterns_is_counted(context):
+    with context.serve(max_memory=LIMIT) as server, Connection(server.port) as link, Connection(server.port) as subscriber:
         for number in range(20_000):
             subscriber.ok("PSUBSCRIBE", f"user:{number}:*")
-        require_counted(15 * 10**6, "the patterns are counted")
+        wait_until(lambda: int(re.search(rb"used_memory:(\d+)", link.ok("INFO", "memory"))[1]) > 9 * 10**6, 5, "they are counted")

@@ -445,15 +445,7 @@ impl Client {
     /// Its memory outside of the shards.
     #[inline]
     pub(crate) fn heap_bytes(&self) -> usize {
-        let ClientState {
-            name,
-            lib_name,
-            lib_version,
-            ..
-        } = &*self.state;
         self.state.subscriptions.bytes
-            // Its registration has a copy of these.
-            + 2 * (name.len() + lib_name.len() + lib_version.len())
             + self.transaction.heap_bytes()
             + self
                 .waiting
