@@ -252,7 +252,7 @@ impl Budget {
         let left_bytes = self
             .buffers_bytes_max()
             .saturating_sub(self.buffers_bytes());
-        self.reply_room().max(left_bytes / 2)
+        self.reply_room().max(left_bytes) / 2
     }
 
     /// How long the reply to a forwarded write may be, if nothing can be reserved for it.
