@@ -29,6 +29,8 @@ const FROM_NUMBERED: Keys = Keys::Together(&[TARGET, KeySpec::counted(2, SOURCES
 
 /// A count with a limit looks at this many members at a time.
 const COUNTED_AT_ONCE: usize = 256;
+/// A union drops its repeated members on the way once its copies take this much.
+const UNITED_BYTES_MIN: usize = 1 << 20;
 const OF_ALL: &str = "O(N log N) with N members in all keys";
 const OF_SMALLEST: &str = "O(keys × members of the smallest key × log N)";
 const OF_FIRST: &str = "O(keys × members of the first key × log N)";
@@ -131,6 +133,11 @@ trait Operands: Pause {
         weighted: (Range<usize>, f64),
         members: &mut Members,
     ) -> Replied;
+
+    /// Only the memory of these members is still needed.
+    fn keep_only(&mut self, _members: &Members) -> Replied {
+        Ok(())
+    }
 
     /// Gives each of `members` the score that `update` makes of its own and of that in this operand.
     fn compare(
@@ -280,9 +287,22 @@ impl<'a> Algebra<'a> {
         let (weights, aggregate) = (&self.weights, self.aggregate);
         let mut result = Members::default();
         operands.copy(sizes[0].0, (ranks, weights[sizes[0].0]), &mut result)?;
+        let mut united_bytes_max = UNITED_BYTES_MIN.max(3 * result.heap_bytes());
         for &(index, len) in sizes[1..].iter().filter(|size| size.1 > 0) {
             match self.operation {
                 Operation::Union => {
+                    // Many operands with the same members must not all be in memory at once.
+                    if let bytes = result.heap_bytes()
+                        && bytes >= united_bytes_max
+                        && index != sizes[sizes.len() - 1].0
+                    {
+                        self.unite(&mut result, operands)?;
+                        result.shrink(operands)?;
+                        operands.keep_only(&result)?;
+                        let has_paid = result.heap_bytes() < bytes / 4 * 3;
+                        united_bytes_max = UNITED_BYTES_MIN
+                            .max(result.heap_bytes() * if has_paid { 3 } else { 8 });
+                    }
                     operands.copy(index, (0..len, weights[index]), &mut result)?;
                     continue;
                 }
@@ -298,20 +318,23 @@ impl<'a> Algebra<'a> {
             result.compact(operands)?;
         }
         if self.operation == Operation::Union {
-            match (result.len() > PACKED_ELEMENTS_MAX)
-                .then(|| operands.hasher())
-                .flatten()
-            {
-                Some(hasher) if self.kind == SortedSet => {
-                    result.unite(&hasher, aggregate, operands)?;
-                }
-                hasher => result.sort_by_name(hasher.as_ref(), aggregate, operands)?,
-            }
+            self.unite(&mut result, operands)?;
         }
         if self.kind == SortedSet && !matches!(self.output, Output::Count(_)) {
             result.sort_by_score(operands)?;
         }
         Ok(result)
+    }
+
+    /// Makes one member of those with the same name.
+    fn unite(&self, all: &mut Members, operands: &mut impl Operands) -> Replied {
+        match (all.len() > PACKED_ELEMENTS_MAX)
+            .then(|| operands.hasher())
+            .flatten()
+        {
+            Some(hasher) if self.kind == SortedSet => all.unite(&hasher, self.aggregate, operands),
+            hasher => all.sort_by_name(hasher.as_ref(), self.aggregate, operands),
+        }
     }
 
     fn reply(
@@ -383,6 +406,15 @@ impl Operands for Stored<'_, '_> {
             self.keyspace.release_reserved();
         }
         members.copy(self.keyspace, self.keys[index], weighted, self.purpose)
+    }
+
+    fn keep_only(&mut self, members: &Members) -> Replied {
+        self.keyspace.release_reserved();
+        (self.keyspace).reserve_for(
+            self.keys[0],
+            members.reserved_bytes(self.purpose),
+            self.purpose,
+        )
     }
 
     fn compare(

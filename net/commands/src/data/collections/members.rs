@@ -35,6 +35,15 @@ pub(super) struct Members {
     members: Vec<Member>,
 }
 
+/// The memory for `count` members whose names have `bytes`.
+fn reserved_bytes(bytes: usize, count: usize, purpose: Purpose) -> usize {
+    let list_bytes = count * size_of::<Member>();
+    match purpose {
+        Purpose::Work => bytes + 2 * list_bytes,
+        _ => 3 * (bytes + list_bytes),
+    }
+}
+
 impl Members {
     /// Adds the members with these ranks of a set or a sorted set, with their scores times `weight`. Memory is reserved for them,
     /// for sorting them, and for a reply of them if that is the purpose.
@@ -54,12 +63,7 @@ impl Members {
             source.kind() == CollectionType::Set,
         );
         keys.expect_bytes(bytes)?;
-        let list_bytes = ranks.len() * size_of::<Member>();
-        let reserved_bytes = match purpose {
-            Purpose::Work => bytes + 2 * list_bytes,
-            _ => 3 * (bytes + list_bytes),
-        };
-        keys.reserve_for(key, reserved_bytes, purpose)?;
+        keys.reserve_for(key, reserved_bytes(bytes, ranks.len(), purpose), purpose)?;
         self.members.reserve(ranks.len());
         self.names.0.reserve(bytes);
         keys.visit(
@@ -82,6 +86,21 @@ impl Members {
             name: self.names.push(name),
             score,
         });
+    }
+
+    /// What [`copy`](Self::copy) would have reserved for them.
+    pub(super) fn reserved_bytes(&self, purpose: Purpose) -> usize {
+        reserved_bytes(self.names.0.len(), self.len(), purpose)
+    }
+
+    /// Frees the memory of the members that were dropped.
+    pub(super) fn shrink(&mut self, steps: &mut impl Pause) -> Replied {
+        let old = std::mem::take(&mut self.names);
+        steps.for_each(&mut self.members, |one| {
+            one.name = self.names.push(old.get(one.name))
+        })?;
+        self.members.shrink_to_fit();
+        steps.free(old.0)
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
