@@ -99,6 +99,8 @@ pub struct Transaction {
     executed_count: usize,
     chains: Vec<Option<StagedChain>>,
     tokens: Vec<WatchToken>,
+    /// The length of their keys, which the shards keep.
+    watched_bytes: usize,
     /// Keys that are watched by their versions, since other nodes have them.
     foreign: Vec<WatchedKey>,
     /// While it is executed, the memory for its writes.
@@ -362,6 +364,7 @@ impl Transaction {
             + size_of_val(self.queue.ends.as_slice())
             + size_of_val(self.queue.commands.as_slice())
             + size_of_val(self.tokens.as_slice())
+            + self.watched_bytes
             + (self.foreign.iter())
                 .map(|one| size_of_val(one) + one.0.len() + one.1.len())
                 .sum::<usize>()
@@ -459,6 +462,7 @@ impl Transaction {
                 shard.unwatch(token);
             } else {
                 self.tokens.push(token);
+                self.watched_bytes += key.bytes().len();
             }
         }
         Ok(())
@@ -466,7 +470,7 @@ impl Transaction {
 
     /// UNWATCH: forgets the watched keys. Inside MULTI it is queued like any command.
     pub fn unwatch(&mut self) -> Leftovers {
-        self.foreign = Vec::new();
+        (self.foreign, self.watched_bytes) = (Vec::new(), 0);
         Leftovers {
             chains: Vec::new(),
             tokens: std::mem::take(&mut self.tokens),

@@ -167,8 +167,47 @@ def commands_that_must_not_empty_a_full_cache(context):
 
 
 @check(timeout=60, **ONCE)
-def the_index_of_patterns_is_counted(context):
-    with context.serve(max_memory=LIMIT) as server, Connection(server.port) as link, Connection(server.port) as subscriber:
+def names_patterns_and_watched_keys_are_counted(context):
+    with context.serve(max_memory=LIMIT) as server, contextlib.ExitStack() as stack:
+        link, subscriber, watcher, *named = (stack.enter_context(Connection(server.port, 30)) for _ in range(203))
+
+        def require_counted(megabytes, what):
+            wait_until(lambda: int(re.search(rb"used_memory:(\d+)", link.ok("INFO", "memory"))[1]) > megabytes * 10**6, 5, what)
+
+        for one in named:
+            one.ok("CLIENT", "SETNAME", "n" * 16_000)
+        require_counted(6, "the names are counted")
         for number in range(20_000):
             subscriber.ok("PSUBSCRIBE", f"user:{number}:*")
-        wait_until(lambda: int(re.search(rb"used_memory:(\d+)", link.ok("INFO", "memory"))[1]) > 9 * 10**6, 5, "they are counted")
+        require_counted(15, "the patterns are counted")
+        watcher.ok("WATCH", *(f"{number:015000}" for number in range(400)))
+        require_counted(21, "the watched keys are counted")
+
+
+@check(timeout=60, **ONCE)
+def long_listings_are_refused_on_a_full_server(context):
+    with context.serve(max_memory=LIMIT) as server, contextlib.ExitStack() as stack:
+        link, *named = (stack.enter_context(Connection(server.port, 30)) for _ in range(401))
+        for one in named:
+            for setter in ("SETNAME",), ("SETINFO", "LIB-NAME"), ("SETINFO", "LIB-VER"):
+                one.ok("CLIENT", *setter, "n" * 16_000)
+        send_all(link, [("ACL", "SETUSER", f"user{number}", "~" + "k" * 16_000) for number in range(1_200)])
+        send_all(link, [("SET", number, os.urandom(4_000)) for number in range(16_000)])
+        for command in ("CLIENT", "LIST"), ("ACL", "LIST"), ("COMMAND", "GETKEYSANDFLAGS", "DEL", *["k"] * 500_000):
+            require(is_error(link.call(*command), "OOM"), " ".join(command[:2]))
+
+
+@check(timeout=120, **ONCE)
+def a_union_of_many_similar_sets_needs_little_memory(context):
+    """Like the visitors of each day. Redis gives the results."""
+    days = [f"day:{day}" for day in range(200)]
+    commands = [("SUNIONSTORE", "all", *days), ("SCARD", "all"), ("ZUNIONSTORE", "all", len(days), *days, "WEIGHTS", *range(len(days))),
+                ("ZRANGE", "all", 0, -1, "WITHSCORES"), ("ZUNION", len(days), *days, "AGGREGATE", "MAX", "WITHSCORES")]
+    with (context.serve(max_memory="32MiB") as server, context.serve_referee() as referee_server,
+          Connection(server.port, 60) as link, Connection(referee_server.port) as referee):
+        for one in link, referee:
+            send_all(one, [("SADD", key, *range(10 * day, 10 * day + 5_000)) for day, key in enumerate(days)])
+        for command in commands:
+            require(link.call(*command) == referee.ok(*command), f"{command[0]} differs")
+        equal(sorted(link.ok("SUNION", *days)), sorted(referee.ok("SUNION", *days)), "SUNION")
+        equal(link.ok("DBSIZE"), len(days) + 1, "keys")

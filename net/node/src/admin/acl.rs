@@ -152,6 +152,8 @@ pub(super) fn answer(
         },
         AclCommand::List => {
             let users = process.access.users();
+            let bytes = users.iter().map(|user| user.line().len()).sum();
+            super::require_reply_room(bytes, process)?;
             reply.array(users.iter().len());
             users.iter().for_each(|user| reply.bulk(&user.line()));
         }

@@ -27,6 +27,7 @@ pub(super) fn answer(
         }
         ClientCommand::SetName { name } => {
             client.name = name.into();
+            client.count_names();
             reply.ok();
         }
         ClientCommand::GetName if client.name.is_empty() => reply.null(),
@@ -36,6 +37,7 @@ pub(super) fn answer(
                 ClientAttribute::LibName => client.lib_name = value.into(),
                 ClientAttribute::LibVer => client.lib_version = value.into(),
             }
+            client.count_names();
             reply.ok();
         }
         ClientCommand::Info => {
@@ -45,13 +47,15 @@ pub(super) fn answer(
             reply.verbatim(&line);
         }
         ClientCommand::List { ids, kind } => {
-            let mut lines = String::new();
+            let (mut lines, mut room) = (String::new(), Ok(()));
             node.process().clients.visit(&mut |listed| {
                 let is_meant = kind.is_none_or(|kind| listed.is_a(kind));
-                if is_meant && (ids.is_empty() || listed.is_among(ids)) {
+                if room.is_ok() && is_meant && (ids.is_empty() || listed.is_among(ids)) {
                     listed.describe(now, &mut lines);
+                    room = super::require_reply_room(lines.len(), node.process());
                 }
             });
+            room?;
             reply.verbatim(&lines);
         }
         ClientCommand::NoEvict { on } => {

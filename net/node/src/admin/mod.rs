@@ -19,6 +19,7 @@ mod tracking;
 pub(crate) mod tuning;
 mod unneeded;
 
+use fulmar_commands::server::CommandCommand;
 use fulmar_commands::server::ConnectionCommand;
 use fulmar_commands::table::{CommandId, reply_command, reply_help};
 use fulmar_protocol::resp::RespVersion;
@@ -34,6 +35,9 @@ use crate::report::info;
 use crate::report::info::{FULMAR_VERSION, Report, render_info};
 use crate::report::replication::ShownRole;
 use crate::wire::form::reply_text_pair;
+
+/// About what the flags of one key take in a reply.
+const KEY_FLAGS_BYTES: usize = 40;
 
 /// Whether a command is queued in an open transaction instead of being executed at once.
 #[inline]
@@ -118,6 +122,7 @@ fn answer(
                 return Err(CommandError::HelloNeedsAuth);
             }
             client.apply_hello(version, name);
+            client.count_names();
             let is_sentinel = sentinel::is_sentinel_for(client, node.process());
             reply_hello(
                 client,
@@ -138,6 +143,7 @@ fn answer(
             node.end_subscriptions(client);
             let tracked = client.tracking.is_on();
             client.reset();
+            client.count_names();
             node.set_monitor(client);
             if tracked {
                 node.track(client);
@@ -152,7 +158,16 @@ fn answer(
         ConnectionCommand::Client(ref command) => {
             client::answer(command, client, node, now, reply)?;
         }
-        ConnectionCommand::Command(ref command) => reply_command(command, reply),
+        ConnectionCommand::Command(ref command) => {
+            if let CommandCommand::GetKeys {
+                argv,
+                with_flags: true,
+            } = command
+            {
+                require_reply_room(argv.len() * KEY_FLAGS_BYTES, node.process())?;
+            }
+            reply_command(command, reply);
+        }
         ConnectionCommand::ConfigGet { patterns } => {
             config::get(patterns, &node.config_for(client), reply);
         }
@@ -318,4 +333,11 @@ fn reply_time(now: Now, reply: &mut dyn ReplySink) {
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(seconds).as_bytes());
     reply.bulk(itoa::Buffer::new().format(microseconds).as_bytes());
+}
+
+/// Refuses a reply of this length that only the eviction of many keys could make room for.
+fn require_reply_room(bytes: usize, process: &Process) -> Result<(), CommandError> {
+    (bytes <= process.budget.reply_room())
+        .then_some(())
+        .ok_or(CommandError::OutOfMemory)
 }

@@ -79,6 +79,8 @@ pub(crate) struct ClientState {
     pub lib_name: Box<[u8]>,
     /// CLIENT SETINFO LIB-VER; empty: none.
     pub lib_version: Box<[u8]>,
+    /// The memory of these three names, if they are unusually long.
+    pub long_names_bytes: usize,
     version: RespVersion,
     /// When it connected.
     pub created: Time,
@@ -135,6 +137,7 @@ impl ClientState {
             name: Box::default(),
             lib_name: Box::default(),
             lib_version: Box::default(),
+            long_names_bytes: 0,
             version: RespVersion::Resp2,
             created: now.time,
             last_active: now.time,
@@ -191,6 +194,18 @@ impl ClientState {
     #[inline]
     pub(crate) fn is_only_subscriber(&self) -> bool {
         self.is_subscriber() && self.version == RespVersion::Resp2
+    }
+
+    /// To be called when one of its names has changed.
+    pub(crate) fn count_names(&mut self) {
+        const USUAL_BYTES_MAX: usize = 512;
+        let bytes = self.name.len() + self.lib_name.len() + self.lib_version.len();
+        // Its registration has a copy.
+        self.long_names_bytes = if bytes > USUAL_BYTES_MAX {
+            2 * bytes
+        } else {
+            0
+        };
     }
 
     /// Applies the options of HELLO.
