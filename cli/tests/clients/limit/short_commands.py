@@ -91,7 +91,7 @@ def reads_across_nodes(context):
             "SINTERCARD": [("MULTI",), ("SINTERCARD", 801, own + "set", *[other + "set"] * 800), ("EXEC",)],
             "MGET of its own": [("MGET", other + "text", *[own + "text"] * 800)],
             "MGET of others": [("MGET", own + "text", *[other + "text", third + "text"] * 400)],
-            "GET": [("MULTI",), *[("GET", tag + "text") for tag in tags] * 270, ("EXEC",)],
+            **{f"{count} GETs": [("MULTI",), *[("GET", tag + "text") for tag in tags] * count, ("EXEC",)] for count in (270, 150, 100)},
         }.items():
             send_all(link, [*(("SADD", tag + "set", *members) for tag in tags),
                             *(("SET", tag + "text", os.urandom(400_000)) for tag in tags),

@@ -35,6 +35,8 @@ use crate::wire::translate::{LONG_REPLY_BYTES, append_reply};
 
 struct Gathering {
     gather: Gather,
+    /// Its memory after the last step, which its connection counts.
+    counted_bytes: usize,
     /// This node's part, while that is split among its cores.
     own: Option<RunningJob>,
     /// What follows the present gather, if keys are watched.
@@ -131,9 +133,10 @@ impl Gathering {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt<Vec<u8>> {
-        // Between two steps, its connection counts what it has.
         let mut charge = Charge::new(Account::Commands, &context.dispatcher.process().budget);
-        let counted_bytes = self.gather.heap_bytes();
+        let counted_bytes = self.counted_bytes;
+        // The reply that has woken it is not counted yet.
+        charge.set(self.gather.heap_bytes().saturating_sub(counted_bytes));
         while !self.gather.is_complete() {
             match self.run_next_parts(client, form, context) {
                 Ok(()) => {
@@ -147,7 +150,10 @@ impl Gathering {
                     self.gather.give_up(&CommandError::TryAgain);
                 }
                 Err(Halt::Refuse(error)) => self.gather.give_up(&error),
-                Err(halt) => return Err(halt),
+                Err(halt) => {
+                    self.counted_bytes = self.gather.heap_bytes();
+                    return Err(halt);
+                }
             }
         }
         debug_assert!(
@@ -345,6 +351,7 @@ impl Client {
         self.begin(
             Box::new(Gathering {
                 gather,
+                counted_bytes: 0,
                 own: None,
                 sequel,
                 selected,
@@ -372,6 +379,7 @@ impl Client {
         self.begin(
             Box::new(Gathering {
                 gather,
+                counted_bytes: 0,
                 own: None,
                 sequel: None,
                 selected: None,
