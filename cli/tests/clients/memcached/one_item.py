@@ -186,3 +186,39 @@ def limits(context):
     with serve(context, max_memory="16MiB") as server, Link(server.memcached_port) as link:
         link.expect(store(b"a", bytes(20_000)) + store(b"b", bytes(17 << 20)) + b"mg a\r\n",
                     b"STORED\r\nSERVER_ERROR out of memory storing object\r\nHD\r\n")
+
+
+@check(timeout=60, **ONCE)
+def a_denied_value_evicts_nothing(context):
+    value = os.urandom(16 << 20)
+    with serve(context, max_memory="32MiB") as server, Connection(server.port, 30) as resp, Link(server.memcached_port) as link:
+        for number in range(2_500):
+            resp.ok("SET", f"a:{number}", os.urandom(10_000))
+        for rules in ("~b:*", "+@all"), ("~*", "+get"):
+            resp.ok("ACL", "SETUSER", "guest", "reset", "on", ">secret", *rules)
+            with Connection(server.port, 30) as guest:
+                guest.ok("AUTH", "guest", "secret")
+                require(guest.call("SET", "a:long", value).startswith("NOPERM"), "SET is not denied")
+            equal(resp.call("DBSIZE"), 2_500, f"keys with {rules}")
+        link.expect(store(b"long", value[:1 << 20]), b"STORED\r\n")
+
+
+@check(timeout=60, **ONCE)
+def a_long_value_gets_a_prefix_on_a_full_server(context):
+    with serve(context, max_memory="64MiB") as server, Connection(server.port, 30) as resp, Link(server.memcached_port) as link:
+        for number in range(7_000):
+            resp.ok("SET", number, os.urandom(10_000))
+        link.expect(store(b"long", os.urandom(16 << 20)) + b"prepend long 0 0 1\r\nx\r\n", b"STORED\r\nSTORED\r\n")
+        link.expect(store(b"number", b"1\0") + b"incr number 1\r\n", b"STORED\r\n2\r\n")
+
+
+@check(timeout=30, **ONCE)
+def a_deletion_by_another_version_spares_a_value_in_its_grace_time(context):
+    with serve(context) as server, Connection(server.port) as resp, Link(server.memcached_port) as link:
+        resp.ok("SETITEM", "key", "old", "PX", 1, "GRACE", 60_000)
+        time.sleep(0.05)
+        equal(ask(server, "DELETE", b"key", headers={"If-Match": '"1"'})[0], 404, "HTTP")
+        link.expect(b"md key C1\r\n", b"NF\r\n")
+        require(b"old" in resp.ok("GUARD", "key"), "the stale value is gone")
+        equal(ask(server, "DELETE", b"key")[0], 404, "without a condition")
+        require(b"old" not in resp.ok("GUARD", "key"), "the stale value stays")

@@ -116,6 +116,15 @@ impl Selector {
         self.keys.allow(key, READ) && COMMANDS.iter().filter(|spec| spec.is_on_data()).any(reads)
     }
 
+    /// Whether some command may store a long value under this key.
+    pub(super) fn allows_storing(&self, key: &[u8]) -> bool {
+        let stores = |spec: &CommandSpec| {
+            spec.values.positions(usize::MAX).next().is_some()
+                && self.commands.allow(spec, &[b"", key])
+        };
+        self.keys.allow(key, WRITE) && COMMANDS.iter().any(stores)
+    }
+
     /// Each key that may be used begins with one of these.
     pub(super) fn key_prefixes(&self) -> impl Iterator<Item = &[u8]> {
         let literal = self

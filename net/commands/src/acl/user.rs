@@ -211,6 +211,12 @@ impl User {
             .any(|selector| selector.allows_reading(key))
     }
 
+    /// Whether it may store a long value under a key, with whichever command.
+    pub fn may_store(&self, key: &[u8]) -> bool {
+        let mut selectors = std::iter::once(&self.root).chain(&self.selectors);
+        self.may_do_everything() || selectors.any(|selector| selector.allows_storing(key))
+    }
+
     /// The patterns of the keys that it may delete.
     pub fn deletable(&self) -> impl Iterator<Item = &[u8]> {
         std::iter::once(&self.root)

@@ -217,6 +217,13 @@ fn delete(call: &mut Call<'_>) -> Replied {
     let mut entry = call.keys.entry(call.args[1]);
     match attributes_of(&mut entry) {
         present @ Some(_) if conditions.judge(present) != ItemState::Fresh => call.reply.null(),
+        // A value in its grace time counts as missing, and goes only by its own version.
+        None if conditions.one_of.is_some()
+            && conditions.judge(entry.head().ok().flatten().map(|head| head.attributes))
+                != ItemState::Fresh =>
+        {
+            call.reply.integer(0);
+        }
         _ => call.reply.integer(entry.delete().into()),
     }
     Ok(())

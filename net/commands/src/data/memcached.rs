@@ -7,6 +7,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::memcached::{
     Access, Action, Facts, ItemCommand, Mode, Outcome, Request, Ttl, counter_in,
 };
+use fulmar_shard::Purpose;
 use fulmar_shard::{
     Attributes, Content, Entry, Expiry, Freshness, Head, Item, KeyEvent,
     MemcachedCounter as Counter, Now, Time, ValueSink, Version,
@@ -523,7 +524,7 @@ fn extend(
         entry.append(call.values.take(ItemCommand::VALUE)?)?;
         attributes.version = version.filter(|_| entry.annotate(Expiry::Keep, attributes));
     } else {
-        call.reserve_reply(key, bytes_count)?;
+        call.keys.reserve_for(key, bytes_count, Purpose::Work)?;
         let more = call.value(ItemCommand::VALUE)?;
         let mut entry = call.keys.entry(key);
         let Some(present) = entry.peek_any() else {
@@ -562,7 +563,16 @@ fn delete(call: &mut Call<'_>) -> Replied {
     let outcome = match found {
         Found::Nothing => {
             // It may be in its grace time.
-            if !request.invalidates {
+            let hidden = entry
+                .head()
+                .ok()
+                .flatten()
+                .and_then(|head| head.attributes.version);
+            if !request.invalidates
+                && request
+                    .version
+                    .is_none_or(|version| hidden.is_some_and(|one| one.0 == version))
+            {
                 entry.delete();
             }
             Outcome::Missing

@@ -1,6 +1,7 @@
 //! Long values of a command that is arriving. Each part is written to the engine of the key's shard at once.
 
 use fulmar_cluster::ShardIndex;
+use fulmar_commands::acl::User;
 use fulmar_engine::{Database, Rooms, ShareSet, StoreError};
 use fulmar_shard::{StagedChain, Transit, Writes};
 
@@ -34,6 +35,20 @@ impl IncomingBody {
         self.shard = Some(context.dispatcher.placement().shard_of(key));
         self.chains.push(None);
         (self.len, self.new_key) = (len, Some(key.into()));
+    }
+
+    /// The same for a user whose rights are checked only at the command's end. A value that will be denied must evict nothing.
+    pub(super) fn begin_for(
+        &mut self,
+        user: &User,
+        key: &[u8],
+        len: usize,
+        context: &Context<'_, '_>,
+    ) {
+        self.begin(key, len, context);
+        if !user.may_store(key) {
+            (self.len, self.new_key) = (0, None);
+        }
     }
 
     /// Makes room for the next bytes of a command of which a decoder has `buffered_bytes`.

@@ -246,7 +246,12 @@ impl MemcachedSession {
             }
             Decoded::ValueBegin(command, bytes_count) => {
                 let (args, mut value) = (command.with_args(Pending::of), IncomingBody::default());
-                value.begin(args.args()[1], bytes_count, context);
+                value.begin_for(
+                    &self.client.state.user,
+                    args.args()[1],
+                    bytes_count,
+                    context,
+                );
                 self.arriving = Some(Box::new(Arriving {
                     args,
                     form: command.form,

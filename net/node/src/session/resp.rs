@@ -244,7 +244,8 @@ impl RespSession {
                 consumed: used,
             } => {
                 *consumed += used;
-                self.body.begin(key, staged.bytes_count, context);
+                self.body
+                    .begin_for(&self.client.state.user, key, staged.bytes_count, context);
             }
             Decoded::StagedPart {
                 bytes,

@@ -70,7 +70,10 @@ impl Options {
                 _ => {}
             }
         }
-        for parameter in query.into_iter().flat_map(|query| query.split('&')) {
+        for parameter in query
+            .into_iter()
+            .flat_map(|query| query.split_terminator('&'))
+        {
             match (method, parameter.split_once('=')) {
                 (Method::Set, Some(("ttl", seconds))) => self.set_ttl(seconds.as_bytes())?,
                 (Method::Get, Some(("lock", seconds))) => {

@@ -178,12 +178,12 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The number in a value, which blanks may surround.
+/// The number in a value, which blanks may surround, and a NUL may end.
 pub fn counter_in(value: &[u8]) -> Option<u64> {
     number(
         value
             .trim_ascii_start()
-            .split(u8::is_ascii_whitespace)
+            .split(|&byte| byte.is_ascii_whitespace() || byte == 0)
             .next()?,
     )
 }
