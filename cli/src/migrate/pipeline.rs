@@ -209,7 +209,7 @@ impl Pipeline {
             if let Some(text) = error_in(&reply).filter(|text| text.contains(rdb::READ_GIVEN_UP)) {
                 return Err(self.node.refused(text).into());
             }
-            let Ok((next, part)) = <(i64, Vec<u8>)>::from_redis_value(reply) else {
+            let Ok((next, part, ..)) = <(i64, Vec<u8>, i64, i64)>::from_redis_value(reply) else {
                 return Ok(None);
             };
             payload.extend(part);

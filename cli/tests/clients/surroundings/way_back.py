@@ -320,3 +320,22 @@ def a_changed_ttl_of_a_hash_is_a_write(context):
                 link.ok(*change.replace("@", str(next(keys))).split())
                 time.sleep(0.02)
             require(follower.wait(1) == 1 and "do not switch" in follower.output("stdout"), f"{change}: {follower.log_tail()}")
+
+
+@check(timeout=60, **ONCE)
+def a_backup_gives_each_large_value_its_own_ttl(context):
+    """The keys share a range, so one step lists them all. They are replaced while the first is being sent."""
+    keys, path, folder = ("k596", "k2603", "k7171"), f"{tempfile.mkdtemp()}/socket", tempfile.mkdtemp()
+    with context.serve(max_memory="256MiB", unix_socket=path) as server, Connection(server.port, 60) as link:
+        for change in [("SET", key, "new") for key in keys], [("SWAPDB", 0, 1)]:
+            send_all(link, [("SET", key, os.urandom(8 << 20), "EX", 999) for key in keys])
+            with subprocess.Popen(["redis-cli", "-s", path, "--rdb", "-"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as backup:
+                payload = backup.stdout.read(5_000)
+                send_all(link, change)
+                payload += backup.stdout.read()
+            equal(backup.returncode != 0, change[0][0] == "SWAPDB", "whether it has failed")
+            if backup.returncode == 0:
+                pathlib.Path(folder, "dump.rdb").write_bytes(payload)
+        with peer(context.referee, folder) as target:
+            found = sorted((target.link.ok("STRLEN", key), target.link.ok("TTL", key) > 0) for key in keys)
+            equal(found, [(3, False), (3, False), (8 << 20, True)], "the lengths, and whether there is a TTL")

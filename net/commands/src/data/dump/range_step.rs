@@ -15,6 +15,9 @@ use crate::table::declare::*;
 /// The error of `CLUSTER DUMPPART` for a read that can't go on.
 pub const READ_GIVEN_UP: &str = "a large key was replaced, heavily edited, or read too slowly";
 
+/// The cursor of a `CLUSTER DUMPPART` that only asks about the key.
+pub const NO_PART: i64 = -1;
+
 const KEYS_PER_STEP: usize = 64;
 /// A step dumps only values up to the first size, until they have the second in all.
 const VALUE_BYTES_MAX: usize = 64 << 10;
@@ -61,23 +64,36 @@ pub(crate) fn step(call: &mut Call<'_>) -> Replied {
     Ok(())
 }
 
-/// `CLUSTER DUMPPART key cursor`, for a key that has no room for a `DUMP`. Replies with the next cursor and a part of the
-/// payload, which gets no checksum. The cursor is 0 at the start, and again after the last part.
+/// `CLUSTER DUMPPART key cursor`, for a key that has no room for a `DUMP`. Replies with the next cursor; a part of the payload,
+/// which gets no checksum; the key's present deadline, or 0; and the count of SWAPDBs. The cursor is 0 at the start, and again
+/// after the last part. With [`NO_PART`], the part is empty, or null if the key is missing.
 pub(crate) fn part(call: &mut Call<'_>) -> Replied {
     let (key, mut bytes) = (call.args[2], Vec::new());
     call.keys.lend_for_parts();
     let id = match integer(call.args[3])? {
-        0 => begin(call, &mut bytes)?,
-        id => id.cast_unsigned(),
+        NO_PART => None,
+        0 => Some(begin(call, &mut bytes)?),
+        id => Some(id.cast_unsigned()),
     };
-    let next = match call.keys.continue_read(key, id, &mut bytes) {
-        Progress::More => id.cast_signed(),
-        Progress::Done => 0,
-        Progress::GivenUp => return Err(CommandError::Other(READ_GIVEN_UP)),
+    let next = match id.map(|id| (id, call.keys.continue_read(key, id, &mut bytes))) {
+        Some((id, Progress::More)) => id.cast_signed(),
+        Some((_, Progress::GivenUp)) => return Err(CommandError::Other(READ_GIVEN_UP)),
+        _ => 0,
     };
-    call.reply.array(2);
+    let (now, entry) = (call.keys.now(), call.keys.entry(key));
+    let ms_left = entry.ms_left();
+    call.reply.array(4);
     call.reply.integer(next);
-    call.reply.bulk(&bytes);
+    match (id, ms_left) {
+        (None, None) => call.reply.null(),
+        _ => call.reply.bulk(&bytes),
+    }
+    (call.reply).integer(
+        ms_left
+            .flatten()
+            .map_or(0, |ms| now.unix_ms.saturating_add(ms)),
+    );
+    call.reply.integer(entry.swaps_count().into());
     Ok(())
 }
 

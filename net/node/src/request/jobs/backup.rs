@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use fulmar_cluster::{Epoch, FormatLevel, Range, Time};
-use fulmar_commands::rdb::{Dialect, Entry, Writer, Written};
+use fulmar_commands::rdb::{Dialect, Entry, NO_PART, Writer, Written};
 use fulmar_commands::server::{Backup, NO_REDIS_REPLICAS};
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::CommandError;
@@ -27,6 +27,9 @@ const DUMP_PART: CommandId = CommandId::named("cluster|dumppart");
 /// It gives up after so long without progress, and pauses for so long after a step has failed.
 const PATIENCE_MS: u64 = 30_000;
 const RETRY_MS: u64 = 100;
+/// A key is dumped again if its deadline has moved by more than this meanwhile, but only so often.
+const DEADLINE_SLACK_MS: u64 = 100;
+const REPEATS_MAX: u8 = 3;
 const SENT_BYTES_MAX: usize = 256 << 10;
 
 struct Transfer {
@@ -60,6 +63,9 @@ struct LargeKey {
     entry: Entry,
     /// The cursor of its next part; `None` for a DUMP, which takes more memory but can be repeated.
     next_part: Option<i64>,
+    /// The result of its DUMP, while it is checked that the deadline belongs to that value. Empty if the key was missing.
+    dumped: Option<Vec<u8>>,
+    repeats_count: u8,
 }
 
 pub(super) fn begin(
@@ -159,7 +165,8 @@ impl Job for Transfer {
     }
 
     fn heap_bytes(&self) -> usize {
-        self.writer.heap_bytes()
+        let dumped = self.large.last().and_then(|key| key.dumped.as_ref());
+        self.writer.heap_bytes() + dumped.map_or(0, Vec::capacity)
     }
 
     fn stage(&self) -> Stage {
@@ -230,7 +237,11 @@ impl Transfer {
             }
         } else if let Some(large) = self.large.last() {
             let key = large.entry.key.clone();
-            match large.next_part.map(|cursor| cursor.to_string()) {
+            let cursor = large
+                .dumped
+                .as_ref()
+                .map_or(large.next_part, |_| Some(NO_PART));
+            match cursor.map(|cursor| cursor.to_string()) {
                 Some(cursor) => self.ask(
                     owner,
                     (
@@ -322,33 +333,54 @@ impl Transfer {
         match next_token(&mut rest)? {
             Token::Array(_) if self.large.is_empty() => self.take_step(rest, room),
             Token::Array(_) => self.take_part(rest),
-            Token::Bulk(payload) => {
-                self.writer.add(&self.large.last()?.entry, payload).ok()?;
-                self.large.pop().map(drop)
-            }
             Token::Error(text) => {
                 self.failure = String::from_utf8_lossy(text).into();
                 // The key has changed since its step, so the other way may work.
                 let key = self.large.last_mut()?;
                 match key.next_part {
-                    None if text.starts_with(b"OOM") => key.next_part = Some(0),
+                    None if key.dumped.is_none() && text.starts_with(b"OOM") => {
+                        key.next_part = Some(0)
+                    }
                     Some(0) if text.starts_with(b"ERR") => key.next_part = None,
                     _ => {}
                 }
                 None
             }
-            // It was deleted meanwhile.
-            _ => self.large.pop().map(drop),
+            dumped => {
+                self.large.last_mut()?.dumped = Some(match dumped {
+                    Token::Bulk(payload) => payload.to_vec(),
+                    _ => Vec::new(),
+                });
+                Some(())
+            }
         }
     }
 
     fn take_part(&mut self, mut rest: &[u8]) -> Option<()> {
-        let [Some(Token::Integer(cursor)), Some(Token::Bulk(bytes))] = tokens(&mut rest) else {
+        let [
+            Some(Token::Integer(cursor)),
+            Some(part),
+            Some(Token::Integer(deadline)),
+            Some(Token::Integer(swaps_count)),
+        ] = tokens(&mut rest)
+        else {
             return None;
         };
+        let deadline = (deadline != 0).then_some(deadline);
+        if self.notices_swap(swaps_count) {
+            return Some(());
+        }
+        let Token::Bulk(bytes) = part else {
+            // It was deleted meanwhile.
+            return self.large.pop().map(drop);
+        };
+        if let Some(payload) = self.large.last_mut()?.dumped.take() {
+            return self.take_dumped(&payload, deadline);
+        }
         let is_wanted = if self.is_within_key() {
             self.writer.write(bytes).is_ok()
         } else {
+            self.large.last_mut()?.entry.deadline = deadline;
             let (&form, content) = bytes.split_first()?;
             self.writer
                 .add_content(&self.large.last()?.entry, form, content)
@@ -358,6 +390,28 @@ impl Transfer {
         self.large.last_mut()?.next_part = Some(cursor);
         self.large.pop_if(|_| !is_wanted || cursor == 0);
         Some(())
+    }
+
+    /// Writes a value if its key has the same deadline as before the DUMP. Otherwise the key may have been replaced.
+    fn take_dumped(&mut self, payload: &[u8], deadline: Option<i64>) -> Option<()> {
+        let key = self.large.last_mut()?;
+        let before = std::mem::replace(&mut key.entry.deadline, deadline);
+        let has_moved = before.unwrap_or(0).abs_diff(deadline.unwrap_or(0)) > DEADLINE_SLACK_MS;
+        if (has_moved || payload.is_empty()) && key.repeats_count < REPEATS_MAX {
+            key.repeats_count += 1;
+            return Some(());
+        } else if !payload.is_empty() {
+            self.writer.add(&key.entry, payload).ok()?;
+        }
+        self.large.pop().map(drop)
+    }
+
+    fn notices_swap(&mut self, swaps_count: i64) -> bool {
+        let has_swapped = *self.swaps_count.get_or_insert(swaps_count) != swaps_count;
+        if has_swapped {
+            self.give_up("databases were swapped meanwhile");
+        }
+        has_swapped
     }
 
     fn take_step(&mut self, mut rest: &[u8], room: usize) -> Option<()> {
@@ -370,8 +424,7 @@ impl Transfer {
         else {
             return None;
         };
-        if *self.swaps_count.get_or_insert(swaps_count) != swaps_count {
-            self.give_up("databases were swapped meanwhile");
+        if self.notices_swap(swaps_count) {
             return Some(());
         }
         while let [
@@ -393,6 +446,8 @@ impl Transfer {
                     self.large.push(LargeKey {
                         entry,
                         next_part: (!fits).then_some(0),
+                        dumped: None,
+                        repeats_count: 0,
                     });
                 }
             }
