@@ -1,6 +1,7 @@
 """Snapshots that are larger than the memory of the server that loads them."""
 
 import contextlib
+import os
 import tempfile
 
 from checks import check
@@ -11,6 +12,7 @@ from keeping.nodes import start_with_snapshots
 from keeping.snapshots import ONCE, crashing
 from limit.full_memory import fill_with_numbers, use_up_reserve
 from redis_py import equal
+from resp import Connection
 
 COUNT = 80_000
 
@@ -135,3 +137,19 @@ def a_server_that_has_used_its_reserve_restarts_whole(context):
             use_up_reserve(link)
     with context.serve(**flags) as server, loaded(server.port) as link:
         equal(link.ok("DBSIZE"), count, "keys")
+
+
+@check(timeout=60, **ONCE)
+def values_that_are_left_out_are_reported(context):
+    """Also those on flash, and while clients write other keys."""
+    folder = tempfile.mkdtemp()
+    flash = {"flash_dir": folder, "flash_size": "128MiB", "compression": "off"}
+    with context.serve(snapshot_dir=folder, max_memory="32MiB", **flash) as server, loaded(server.port) as link:
+        send_all(link, [("SET", f"long:{number}", os.urandom(200_000)) for number in range(20)] + strings(range(50_000)))
+    with smaller(context, folder, max_value_size="100KiB", **flash) as (server, _):
+        require("20 items did not fit" in server.log_tail(), server.log_tail())
+    folder = saved(context, [("SET", "long", "x" * 2_000_000), *strings(range(COUNT))])
+    with crashing(context, snapshot_dir=folder, max_memory="256MiB", max_value_size="1MiB", serve_while_loading=True) as server:
+        with Connection(server.port) as link:
+            link.ok("MSET", "new", 1, "newer", 2)
+        wait_until(lambda: "1 items did not fit" in server.log_tail(), 20, "the error in the log")

@@ -52,7 +52,8 @@ impl Cache {
         is_stored
     }
 
-    /// The same for a location from a snapshot, whose record may have been overwritten before the start.
+    /// The same for a location from a snapshot, whose record may have been overwritten before the start. Such a value is
+    /// as good as evicted, which is no failure.
     pub fn load_on_flash(
         &mut self,
         key: &Key<'_>,
@@ -66,7 +67,7 @@ impl Cache {
         }
         self.delete(key, now);
         report_lost_record(key, matches!(expiry, Expiry::At(_)));
-        false
+        true
     }
 
     /// False if a victim has to be evicted.

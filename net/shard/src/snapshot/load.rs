@@ -288,17 +288,14 @@ impl Shard {
                 Kind::Compressed => self
                     .load_compressed(key, record, dictionaries, now)
                     .is_some(),
-                // If the log no longer has it, it is as good as evicted.
-                Kind::OnFlash => location(record.body, dictionaries)
-                    .map(|location| {
-                        self.cache.load_on_flash(
-                            key,
-                            &location,
-                            item_of(record, now).parts(),
-                            now.time,
-                        )
-                    })
-                    .is_some(),
+                Kind::OnFlash => location(record.body, dictionaries).is_some_and(|location| {
+                    (self.cache).load_on_flash(
+                        key,
+                        &location,
+                        item_of(record, now).parts(),
+                        now.time,
+                    )
+                }),
                 _ => self.load_one((key, has_deadline), record, now),
             };
             // An effect could still take a field's TTL away, and only reading backwards tells that none follows.

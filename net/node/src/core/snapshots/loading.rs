@@ -289,7 +289,10 @@ impl Reader {
                 process.note_large_collections();
             }
         }
-        // Clients may have added some.
+        if snapshots.early().is_some() {
+            // Clients may have added some.
+            items = items.min(summary.items_count().saturating_sub(dropped));
+        }
         items = items.min(summary.items_count());
         let ms = dispatcher.now().time.0 - self.load.began.0;
         if let Some((damage, _)) = damage.as_ref().zip(snapshots.early()) {
