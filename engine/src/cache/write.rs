@@ -69,6 +69,12 @@ impl Cache {
         self.check_lengths(key, value_len)
     }
 
+    /// Changes [`Config::value_bytes_max`](crate::Config::value_bytes_max). Longer values stay.
+    #[inline]
+    pub fn limit_values(&mut self, bytes_max: usize) {
+        self.config.value_bytes_max = bytes_max.min(crate::limits::VALUE_BYTES_MAX);
+    }
+
     #[inline(always)]
     pub(super) fn check_lengths(&self, key: &Key<'_>, value_len: usize) -> Result<(), StoreError> {
         if key.bytes().len() > KEY_BYTES_MAX {

@@ -24,7 +24,7 @@ mod whole;
 use effects::Way;
 use fulmar_cluster::replication::{LogOffset, Replication, Stamp};
 use fulmar_cluster::{FormatLevel, Range, Time};
-use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
+use fulmar_engine::limits::{INLINE_ITEM_BYTES_MAX, VALUE_BYTES_MAX};
 use fulmar_engine::{Cache, Item, Key, KeyHasher};
 use intent::{Hints, Intent};
 use old_values::OldValues;
@@ -331,8 +331,11 @@ impl Shard {
         // Where nothing can be evicted, an excess would come out of the minimums.
         let can_evict = store.budget.is_none_or(|budget| !budget.keeps_items());
         let exceeded = store.cache.exceed_maximums(can_evict);
+        // The primary has accepted these values, perhaps under a higher limit.
+        store.cache.limit_values(VALUE_BYTES_MAX);
         let result = act(replication, &mut store);
         let wishes = store.wishes.into_inner();
+        cache.limit_values(self.value_bytes_max);
         cache.exceed_maximums(exceeded);
         pins.release_unused(cache);
         if !old_values.is_empty() {

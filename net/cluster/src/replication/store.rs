@@ -157,6 +157,11 @@ pub trait Store {
         false
     }
 
+    /// Whether new values fit without evictions.
+    fn has_spare_memory(&self) -> bool {
+        false
+    }
+
     /// About how many more bytes fit under a key that may not be evicted.
     fn room_for(&self, _range: Range, _key: &[u8]) -> usize {
         0

@@ -709,7 +709,13 @@ impl Budget {
     /// The same, whatever the shares have.
     #[inline]
     pub fn is_node_full(&self) -> bool {
-        self.keeps_items() && self.available() < FULL_BYTES
+        self.keeps_items() && !self.has_spare_memory()
+    }
+
+    /// Whether the next writes find free memory in the node, without evictions.
+    #[inline]
+    pub fn has_spare_memory(&self) -> bool {
+        self.available() >= FULL_BYTES
     }
 
     /// Whether so much of the reserve is in use that nothing new may be stored, not even in gaps of the pages that came

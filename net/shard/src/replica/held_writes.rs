@@ -120,8 +120,10 @@ impl Shard {
                     } else {
                         Some(*before)
                     };
-                    let value_bytes = self.cache.footprint(&key, now.time).unwrap_or(0);
-                    let pays = edits.len() <= BRIEF_EFFECT_BYTES.max(value_bytes / VALUE_FACTOR);
+                    // A key that has expired meanwhile has no deadline to go with the edits.
+                    let pays = self.cache.footprint(&key, now.time).is_some_and(|bytes| {
+                        edits.len() <= BRIEF_EFFECT_BYTES.max(bytes / VALUE_FACTOR)
+                    });
                     let fits = before != Some(UNLOGGED);
                     Effect::Edited(before.filter(|_| pays && fits), edits)
                 }

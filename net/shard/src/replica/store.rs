@@ -281,6 +281,10 @@ impl Store for ShardStore<'_> {
         (self.budget).is_some_and(|budget| budget.confirmed_shares().0 != 0)
     }
 
+    fn has_spare_memory(&self) -> bool {
+        (self.budget).is_some_and(|budget| budget.has_spare_memory())
+    }
+
     fn room_for(&self, range: Range, key: &[u8]) -> usize {
         let share = self.cache.share_of(&self.key(range, key));
         (self.budget).map_or(0, |budget| budget.bytes_as_replica(share, self.cache))

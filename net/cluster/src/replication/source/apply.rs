@@ -415,6 +415,10 @@ impl Source {
             true if head.is_some() && !fits => {
                 self.missing.renew(range, entry.term, key, context.now)
             }
+            // It has room, so the key has probably expired here before its new TTL arrived.
+            true if context.store.has_spare_memory() && !self.missing.had_lately(key) => {
+                self.missing.renew(range, entry.term, key, context.now)
+            }
             true => self.missing.want(range, entry.term, key, context.now),
             // The position waits in any case. Beyond the bound, a large collection's memory may be what the awaited values need.
             false => {

@@ -4,7 +4,8 @@
 //! position waits, so WAIT confirms no write that the follower lacks. A follower that loses a value again and again has
 //! no room for it. It asks less and less often, and meanwhile the key counts as evicted.
 //!
-//! A value on flash only lacks its stamp. The follower keeps it, and asks for it however many others it is waiting for.
+//! A value on flash only lacks its stamp. The follower keeps it, and asks for it however many others it is waiting for. So it
+//! does for any key while it has memory to spare.
 //!
 //! A value that had no room and may not be evicted is missing too, whatever its size. The position waits until it is
 //! stored, however long that takes. Meanwhile the key may have its old value. It is asked for sooner once memory has been freed.
@@ -104,7 +105,12 @@ impl MissingKeys {
         true
     }
 
-    /// The same however often it was requested before.
+    /// Whether the key's value was asked for, and has arrived, within about a minute.
+    pub(super) fn had_lately(&self, key: &[u8]) -> bool {
+        self.arrived.contains_key(key)
+    }
+
+    /// Like [`want`](Self::want), however often it was requested before.
     fn want_now(&mut self, range: Range, term: Term, key: &[u8], now: Time) -> bool {
         self.arrived.remove(key);
         self.want(range, term, key, now)
