@@ -280,8 +280,31 @@ mod tests {
             ("-s /run/m.sock", "\nno_tcp = true "),
             ("-l 10.0.0.1", "port: CHECK"),
             ("-d -M", "-d: CHECK"),
+            ("save 0 1", "\nsnapshot_every = 1 "),
+            ("tls-cluster yes", "\ntls_cluster = \"only\" "),
+            ("tls-replication yes", "\ntls_replication = \"only\" "),
+            ("client-output-buffer-limit normal 0 1mb 9", "limit: CHECK"),
+            (
+                "client-output-buffer-limit normal 1mb 0 0\nclient-output-buffer-limit normal 0 0 0",
+                "line 1, client-output-buffer-limit: not needed",
+            ),
         ] {
             assert!(translate(lines).contains(expected), "{}", translate(lines));
+        }
+    }
+
+    #[test]
+    fn a_sentinel_with_users_is_not_opened() {
+        for (line, expected) in [
+            ("user default on >secret ~* +@all", None),
+            ("user default off nopass", None),
+            ("aclfile users.acl", None),
+            ("user default on nopass ~* +@all", Some(true)),
+            ("user other on >secret", Some(true)),
+        ] {
+            let lines = translate(&format!("sentinel monitor a b 1 2\n{line}"));
+            let settings: Settings = toml::from_str(&lines).expect("valid settings");
+            assert_eq!(settings.open_sentinel, expected, "{line}");
         }
     }
 

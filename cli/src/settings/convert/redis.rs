@@ -40,12 +40,19 @@ pub(super) fn translate(lines: &[(String, &str)]) -> Option<Translation> {
     }
     let masters = all().filter(|words| words[0] == "sentinel-monitor");
     let masters: Vec<_> = masters.filter_map(|words| words.get(1).cloned()).collect();
+    let has_users = all().any(|words| match &words[..] {
+        [name, user, rules @ ..] if name == "user" => {
+            user == "default" && !(rules.contains(&"on".into()) && rules.contains(&"nopass".into()))
+        }
+        _ => words[0] == "aclfile",
+    });
+    let sentinel_defaults: &[&str] = match has_users {
+        true => &["port 26379"],
+        false => &["port 26379", "requirepass ''"],
+    };
     Some(match masters.is_empty() {
         true => of_server(&with_defaults(&DEFAULTS, with_paths_in_dir(directives))),
-        false => of_sentinel(
-            &with_defaults(&["port 26379", "requirepass ''"], directives),
-            &masters,
-        ),
+        false => of_sentinel(&with_defaults(sentinel_defaults, directives), &masters),
     })
 }
 
@@ -105,9 +112,17 @@ fn of_server(directives: &[Directive]) -> Translation {
         .into_iter()
         .chain(is_append_only.then_some(APPEND_ONLY_SECONDS))
         .min();
+    let normal_limit = all().rfind(|words| {
+        words.starts_with(&["client-output-buffer-limit", "normal"].map(String::from))
+    });
     let mut translation = each_line(directives, |name, values| match (name, values) {
         // A later line has turned it off.
         ("appendonly", ["yes"]) if !is_append_only => judge(name, &["no"], period),
+        ("client-output-buffer-limit", ["normal", ..])
+            if normal_limit.is_some_and(|last| last[1..] != *values) =>
+        {
+            Some(Verdict::NotNeeded("a later line replaces it"))
+        }
         _ => judge(name, values, period),
     });
     if translation.value_of("snapshot_dir").is_some() {

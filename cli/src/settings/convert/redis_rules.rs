@@ -125,7 +125,7 @@ pub(super) fn judge(name: &str, values: &[&str], period: Option<u32>) -> Option<
         ("unixsocketperm", _) => set("unix_socket_perm", &text),
         ("save" | "dir", _) => match (name, period) {
             (_, None) => Verdict::NotNeeded("snapshots are off"),
-            ("save", Some(seconds)) => set("snapshot_every", &seconds.to_string()),
+            ("save", Some(seconds)) => set("snapshot_every", &seconds.max(1).to_string()),
             _ => set(
                 "snapshot_dir",
                 &format!("{}/snapshots", text.trim_end_matches('/')),
@@ -140,10 +140,15 @@ pub(super) fn judge(name: &str, values: &[&str], period: Option<u32>) -> Option<
         ("client-output-buffer-limit", ["normal", hard, ..]) if *hard != "0" => {
             set(name, &size(hard))
         }
+        ("client-output-buffer-limit", ["normal", _, soft, _]) if *soft != "0" => Verdict::Check(
+            "normal clients have no soft limit; set client_output_buffer_limit".into(),
+        ),
         ("client-output-buffer-limit", _) => Verdict::NotNeeded("buffers count towards max_memory"),
         ("replica-read-only" | "slave-read-only", ["no"]) => Verdict::Check(
             "a replica has no keys of its own; its writes go to the primary, or are refused".into(),
         ),
+        // Fulmar's `yes` accepts plaintext too.
+        ("tls-cluster" | "tls-replication", ["yes"]) => set(name, "only"),
         (_, ["yes" | "no"]) if is_named(SAME) && name != "requirepass" => set(name, &lower),
         _ if is_named(SAME) => set(name, &text),
         _ => {
