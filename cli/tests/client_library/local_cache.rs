@@ -51,6 +51,20 @@ fn a_task_that_only_reads_a_kept_value_sees_it_change() {
 }
 
 #[test]
+fn a_client_sees_its_own_deletion_by_pattern_at_once() {
+    let cluster = Cluster::start(1);
+    runtime().block_on(async {
+        let client = connect(&cluster, patient().local_cache(1_000, 1 << 20)).await;
+        for _ in 0..300 {
+            client.set("flag", "up").await.expect("stored");
+            assert!(client.get("flag").await.expect("answered").is_some());
+            client.delete_matching("fl*").await.expect("deleted");
+            assert_eq!(client.get("flag").await.expect("answered"), None);
+        }
+    });
+}
+
+#[test]
 fn what_others_write_replaces_what_is_kept() {
     let mut cluster = Cluster::start(3);
     let mut victim = cluster.nodes.pop().expect("three");

@@ -194,12 +194,13 @@ def loadgen_checks_each_target_by_its_own_name(context):
         pair = made.issue("second", made.root, "name_only")
         flags = {"tls_cert_file": pair.certificate, "tls_key_file": pair.key}
         with serving(context, made) as first, serving(context, made, **flags) as second:
+            loadgen = [os.path.join(os.path.dirname(context.server), "loadgen"), "-n", 100, "-c", 2, "--tls", "--tls-ca-cert-file", made.authority,
+                       "--tls-cert-file", made.client.certificate, "--tls-key-file", made.client.key]
             for host, is_right in ("localhost", True), ("127.0.0.1", False):
-                code, _, errors = output_of(
-                    os.path.join(os.path.dirname(context.server), "loadgen"), "-n", 100, "-c", 2, "--tls",
-                    "--tls-ca-cert-file", made.authority, "--tls-cert-file", made.client.certificate, "--tls-key-file", made.client.key,
-                    "--target", f"127.0.0.1:{first.tls_port},{host}:{second.tls_port}")
+                code, _, errors = output_of(*loadgen, "--target", f"127.0.0.1:{first.tls_port},{host}:{second.tls_port}")
                 equal(code == 0, is_right, f"{host}: {errors}")
+                code, _, errors = output_of(*loadgen, "--cluster", "--target", f"{host}:{second.tls_port}")
+                equal(code == 0, is_right, f"the library at {host}: {errors}")
 
 
 if __name__ == "__main__":

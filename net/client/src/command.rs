@@ -32,7 +32,7 @@ pub enum Kind {
 ///
 /// Add each key by [`key`](Self::key). If a command with several keys, or with none, is answered by an error,
 /// a part of it may have been executed. So it counts as one that [may have been
-/// applied](crate::Error::may_have_been_applied).
+/// applied](crate::Error::may_have_been_applied). So does a script that fails.
 ///
 /// Commands that change the state of a connection are refused, since connections are shared: `MULTI`,
 /// `WATCH`, `SUBSCRIBE`, `SELECT`, `HELLO`, `CLIENT` and similar ones. `CLUSTER SLOTS`, `SHARDS` and `NODES`
@@ -225,7 +225,7 @@ pub(crate) struct Request {
     pub(crate) frame: Bytes,
     pub(crate) kind: Kind,
     pub(crate) key: Option<Bytes>,
-    /// It is executed completely or not at all.
+    /// Unless it is a script, it is executed completely or not at all.
     pub(crate) has_one_key: bool,
     is_at_primary: bool,
 }
@@ -252,14 +252,23 @@ impl Request {
 
     /// Whether a server can keep its reply. The channel of a message is no key.
     pub(crate) fn can_have_receipt(&self) -> bool {
-        let name = self.frame[..]
-            .split(|&byte| byte == b'\n')
-            .nth(2)
-            .unwrap_or_default();
-        let publishes = name
-            .last_chunk::<8>()
-            .is_some_and(|end| end.eq_ignore_ascii_case(b"PUBLISH\r"));
-        self.kind != Kind::Read && self.key.is_some() && !publishes
+        self.kind != Kind::Read && self.key.is_some() && !self.is_one_of(&["PUBLISH", "SPUBLISH"])
+    }
+
+    /// Whether it can fail with any error, also after it has written.
+    pub(crate) fn is_script(&self) -> bool {
+        self.is_one_of(&["EVAL", "EVALSHA", "FCALL"])
+    }
+
+    /// Whether it changes keys that it does not name.
+    pub(crate) fn changes_any_key(&self) -> bool {
+        self.is_one_of(&["DELMATCH", "FLUSHALL", "FLUSHDB", "SWAPDB"])
+    }
+
+    fn is_one_of(&self, names: &[&str]) -> bool {
+        let mut lines = self.frame[..].split(|&byte| byte == b'\n');
+        let own = lines.nth(2).unwrap_or_default().trim_ascii_end();
+        (names.iter()).any(|name| own.eq_ignore_ascii_case(name.as_bytes()))
     }
 
     /// Whether it is a GET, the only command that all releases answer from copies of hot keys.

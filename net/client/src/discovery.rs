@@ -185,7 +185,9 @@ async fn find(
             .map(|node| (**node).to_owned()),
     );
     fastrand::shuffle(&mut known);
-    let lookups = seeds.iter().map(|seed| timeout(longest, seed.resolve()));
+    let lookups = seeds
+        .iter()
+        .map(async |seed| (seed, timeout(longest, seed.resolve()).await));
     let mut lookups: FuturesUnordered<_> = lookups.collect();
     let mut resolved: Vec<String> = Vec::new();
     let mut asked = FuturesUnordered::new();
@@ -205,10 +207,14 @@ async fn find(
                 }
                 next_at = Instant::now();
             }
-            Some(found) = lookups.next() => match found {
+            Some((seed, found)) = lookups.next() => match found {
                 Ok(Ok(addresses)) => {
                     resolved.extend(addresses.iter().map(ToString::to_string));
                     fastrand::shuffle(&mut resolved);
+                    // A certificate usually has the name, and only sometimes the address.
+                    if options.has_tls() && !resolved.iter().any(|one| **one == **seed.text()) {
+                        resolved.push(seed.text().to_string());
+                    }
                 }
                 Ok(Err(error)) => best = better(best, Err(ConnectError::Io(error.kind())), old),
                 Err(_) => {}

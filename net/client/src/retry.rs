@@ -69,6 +69,7 @@ pub(crate) enum Decision {
 pub(crate) struct Attempts {
     kind: Kind,
     has_one_key: bool,
+    is_script: bool,
     retries: u32,
     redirections: u32,
     /// An attempt was sent, and its outcome is unknown.
@@ -89,6 +90,7 @@ impl Attempts {
         Self {
             kind: request.kind,
             has_one_key: request.has_one_key,
+            is_script: request.is_script(),
             retries: 0,
             redirections: 0,
             is_doubtful: false,
@@ -215,11 +217,12 @@ impl Attempts {
                     );
                 }
                 let is_unknown = error.is_outcome_unknown();
+                let is_from_script = self.is_script && !error.precedes_script();
                 let is_final = match is_unknown {
                     true => self.kind != Kind::Read,
-                    false => !error.is_temporary(),
+                    false => !error.is_temporary() || is_from_script,
                 };
-                let may_be_executed = is_unknown || !self.has_one_key;
+                let may_be_executed = is_unknown || is_from_script || !self.has_one_key;
                 if may_be_executed {
                     self.doubt();
                 }
@@ -405,6 +408,24 @@ mod tests {
         assert_eq!(decision(&mut keyless, lost(true)), "doubtful");
         let mut moved = attempts(Kind::Write, 2);
         assert_eq!(decision(&mut moved, error("MOVED 1 b:1")), "there");
+    }
+
+    #[test]
+    fn a_script_is_not_repeated_after_its_own_error() {
+        let script = Command::write("evalsha").arg("0").arg("1").key("k");
+        let request = script.into_request();
+        for (text, expected) in [
+            ("BUSY taken", "doubtful"),
+            ("TRYAGAIN later", "doubtful"),
+            ("WRONGTYPE x", "doubtful"),
+            ("NOSCRIPT x", "fails"),
+            ("BUSY Redis is busy running a script.", "retry"),
+            ("CLUSTERDOWN The cluster is down", "retry"),
+            ("MOVED 1 b:1", "there"),
+        ] {
+            let found = decision(&mut Attempts::new(&request), error(text));
+            assert_eq!(found, expected, "{text}");
+        }
     }
 
     #[test]

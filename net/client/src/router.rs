@@ -362,6 +362,11 @@ impl Router {
             self.hot.mark_written(key);
             let cache = self.options.local_cache.iter();
             cache.for_each(|cache| cache.remove(key));
+        } else if let Some(cache) = &self.options.local_cache
+            && request.key.is_none()
+            && request.changes_any_key()
+        {
+            cache.clear();
         }
     }
 }

@@ -118,6 +118,20 @@ impl ServerError {
         )
     }
 
+    /// Whether it is the server's refusal to begin a script. A script's own errors may have the same codes.
+    pub(crate) fn precedes_script(&self) -> bool {
+        const STARTS: [&str; 7] = [
+            "BUSY Redis is",
+            "CLUSTERDOWN ",
+            "LOADING Redis is",
+            "NOREPLICAS ",
+            "NOSCRIPT ",
+            "READONLY You can't",
+            "TRYAGAIN Multiple keys",
+        ];
+        (STARTS.iter()).any(|start| self.text.starts_with(start.as_bytes()))
+    }
+
     /// The address in a MOVED: `host:port`. An empty host means that of the node that was `asked`.
     pub(crate) fn moved_to(&self, asked: &str) -> Option<String> {
         let text = std::str::from_utf8(&self.text).ok()?;
