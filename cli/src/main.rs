@@ -163,7 +163,8 @@ fn run() -> ExitCode {
         }
         None => environment(),
     };
-    let started = settings.with_file();
+    let mut settings = settings;
+    let started = settings.read_pipes().and_then(|()| settings.with_file());
     let log = started.as_ref().unwrap_or(&settings).start_log();
     let ended = started
         .map_err(Box::from)

@@ -147,7 +147,7 @@ pub(crate) struct Settings {
     /// Port for RESP over TLS, in addition to --port
     #[arg(long, value_name = "PORT", env = "FULMAR_TLS_PORT")]
     tls_port: Option<u16>,
-    /// Port for HTTPS
+    /// Port for HTTPS; 0 turns it off
     #[arg(long, value_name = "PORT", env = "FULMAR_TLS_HTTP_PORT")]
     tls_http_port: Option<u16>,
     /// Port for clients of memcached over TLS
@@ -201,7 +201,7 @@ pub(crate) struct Settings {
     /// Return free memory to the operating system after it has been unused for this long; 0 means never [default: 10]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_RETURN_MEMORY_AFTER")]
     return_memory_after: Option<u32>,
-    /// Disconnect a client that does not read its replies once this much is buffered for it
+    /// Disconnect a client that does not read its replies once this much is buffered for it; 0 selects the default
     /// [default: a quarter of --max-memory]
     #[arg(long, value_name = "SIZE", env = "FULMAR_CLIENT_OUTPUT_BUFFER_LIMIT")]
     client_output_buffer_limit: Option<Size>,

@@ -225,7 +225,7 @@ impl Settings {
         self.join.iter().flatten().map(parse).collect()
     }
 
-    fn secret(&self) -> Result<Vec<u8>, ClusterSettingsError> {
+    pub(super) fn secret(&self) -> Result<Vec<u8>, ClusterSettingsError> {
         let Some(path) = &self.cluster_secret_file else {
             return Ok(Vec::new());
         };

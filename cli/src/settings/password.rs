@@ -69,10 +69,19 @@ impl Settings {
         Ok(Some(line.to_owned()))
     }
 
-    /// Warns of an empty password, as an unset variable gives it, and of a space at either end of a password file's line.
+    /// Warns of an empty password or cluster secret, as an unset variable gives it, and of a space at either end of a password file's line.
     pub(crate) fn warn_of_odd_password(&self) {
         if self.requirepass == Some(Secret::default()) {
             tracing::warn!("requirepass is empty, so it protects nothing");
+        }
+        if let Some(path) = &self.cluster_secret_file
+            && path.is_file()
+            && self.secret().is_ok_and(|secret| secret.is_empty())
+        {
+            tracing::warn!(
+                "the cluster secret in {} is empty, so any node may join",
+                path.display()
+            );
         }
         if let (Some(path), Ok(Some(text))) = (&self.requirepass_file, self.password_text())
             && text.trim() != text

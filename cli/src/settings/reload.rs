@@ -75,7 +75,7 @@ impl Reloader {
         server.reload_tls();
         if self.given.config.is_none() && self.given.requirepass_file.is_none() {
             tracing::info!(
-                "no configuration file to reload; the server was started without --config"
+                "no configuration file to reload; the server was started without --config, or with a pipe"
             );
             return;
         }
@@ -146,6 +146,11 @@ fn apply(before: &Tunable, now: &mut Tunable, server: &Tuner) -> Vec<String> {
     if before.password != now.password {
         server.set_password(now.password);
         changes.push("requirepass".into());
+        if now.password.is_none() {
+            tracing::warn!(
+                "the configuration no longer has requirepass, so that password is removed"
+            );
+        }
     }
     if before.memory_max != now.memory_max
         && let Some(limit) = now.memory_max

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{PathBuf, absolute};
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use fulmar_server::{
 
 use super::choices::ReplicationInfo;
 use super::choices::{DispatchMode, IoChoice, Switch};
+use super::password::Secret;
 use super::permissions::Permissions;
 use super::reload::{Tunable, by_name};
 use super::{Settings, SettingsError, defaults, file};
@@ -69,7 +71,7 @@ impl Settings {
         let http_port = (settings.http_port).unwrap_or(if has_tcp { HTTP_PORT } else { 0 });
         settings.check_no_tcp()?;
         let memory_bytes_max = settings.memory_bytes_max(&granted, shards)?;
-        let client_buffer = settings.client_output_buffer_limit;
+        let client_buffer = (settings.client_output_buffer_limit).filter(|size| size.0 > 0);
         let client_buffer = client_buffer.unwrap_or(Size(memory_bytes_max / CLIENT_BUFFER_DIVISOR));
         let return_after = settings.return_memory_after.unwrap_or(RETURN_MEMORY_AFTER);
         let config = Config {
@@ -236,6 +238,25 @@ impl Settings {
         let mut settings = self.clone().or(file::read(path)?);
         settings.config = None;
         Ok(settings)
+    }
+
+    /// Takes over what pipes such as `<(command)` provide, since they would be empty at the next reading.
+    ///
+    /// # Errors
+    /// What they provide is invalid.
+    pub(crate) fn read_pipes(&mut self) -> Result<(), SettingsError> {
+        let is_pipe = |path: &Option<PathBuf>| {
+            let metadata = path.as_ref().and_then(|path| path.metadata().ok());
+            metadata.is_some_and(|one| one.file_type().is_fifo())
+        };
+        if is_pipe(&self.config) {
+            *self = self.with_file()?;
+        }
+        if is_pipe(&self.requirepass_file) {
+            self.requirepass = self.password_text()?.map(Secret);
+            self.requirepass_file = None;
+        }
+        Ok(())
     }
 
     /// The settings that can change while the server runs.

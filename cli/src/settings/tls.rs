@@ -76,9 +76,10 @@ impl Settings {
         let is_cluster = nodes > Some(Nodes::No);
         // As in redis.conf, 0 turns it off.
         let port = self.tls_port.filter(|&port| port > 0);
+        let http_port = self.tls_http_port.filter(|&port| port > 0);
         let reasons = [
             (port.is_some(), "--tls-port"),
-            (self.tls_http_port.is_some(), "--tls-http-port"),
+            (http_port.is_some(), "--tls-http-port"),
             (self.tls_memcached_port > Some(0), "--tls-memcached-port"),
             (is_cluster, "--tls-cluster"),
             (self.tls_cert_file.is_some(), "--tls-cert-file"),
@@ -92,7 +93,7 @@ impl Settings {
         let key = self.tls_key_file.clone();
         Ok(Some(TlsConfig {
             port,
-            http_port: self.tls_http_port,
+            http_port,
             is_resp_encrypted: false,
             certificate: certificate.ok_or_else(|| missing("--tls-cert-file"))?,
             key: key.ok_or_else(|| missing("--tls-key-file"))?,

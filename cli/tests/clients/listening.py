@@ -259,6 +259,12 @@ def reload(server, *words):
     return wait_until(logged, 5, f"{words} after SIGHUP:\n{server.log_tail()}")
 
 
+@check(timeout=30, shards=(1,), only="fulmar")
+def extreme_settings(context):
+    with serving(context, "--tls-http-port", "0", "--client-output-buffer-limit", "0", "--maxclients", str(2**64 - 1)) as server:
+        require(config(server.port, "client-output-buffer-limit").startswith(f"normal {64 << 20} "), "0 is not the default limit")
+
+
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def reloading(context):
     """A reload applies the settings that can change and logs the others; an invalid file changes nothing."""

@@ -9,6 +9,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 from pathlib import Path
 
 from bad_start import refuses
@@ -218,8 +219,28 @@ def never_lost_by_accident(context):
             link.ok("CONFIG", "SET", *link.ok("CONFIG", "GET", "requirepass"))
             link.ok("AUTH", "old")
             config.write_text("")
-            reload(server, "requirepass")
+            reload(server, "that password is removed")
             equal([link.call("AUTH", "default", word) == b"OK" for word in ("old", "new")], [False, True], "the passwords")
+
+
+@check(timeout=30, shards=(1,), only="fulmar")
+def given_through_a_pipe(context):
+    """A pipe can be read only once, so SIGHUP must not take it for an empty file."""
+    for flag, text in ("--config", 'requirepass = "sesame"'), ("--requirepass-file", "sesame"):
+        with tempfile.TemporaryDirectory() as directory:
+            os.mkfifo(path := Path(directory, "pipe"))
+            threading.Thread(target=path.write_text, args=(text,), daemon=True).start()
+            with serving(context, flag, path) as server:
+                reload(server, "no configuration file")
+                with Connection(server.port) as link:
+                    require("NOAUTH" in str(link.call("GET", "key")), f"{flag}: it is open")
+                    link.ok("AUTH", "sesame")
+
+
+@check(timeout=30, shards=(1,), only="fulmar")
+def an_empty_cluster_secret_gets_a_warning(context):
+    with tempfile.NamedTemporaryFile() as secret, Cluster(context, 1, cluster_secret_file=secret.name) as cluster:
+        require(cluster.nodes[0].log_lines("any node may join"), "there is no warning")
 
 
 @check(timeout=30, shards=(1,), only="fulmar")

@@ -157,7 +157,8 @@ pub(crate) fn raise_descriptors(clients_max: usize, cores: u16, is_clustered: bo
     let limit = getrlimit(Resource::Nofile);
     // If the limit is low, the links to other nodes must not use all of it.
     let reserved = needed_with(USUAL_PEERS_COUNT).min(limit.maximum.unwrap_or(u64::MAX) / 2);
-    let wanted = clients_max as u64 + needed_with(fulmar_cluster::topology::MEMBERS_MAX as u64);
+    let wanted = needed_with(fulmar_cluster::topology::MEMBERS_MAX as u64)
+        .saturating_add(clients_max as u64);
     if limit.current.is_none_or(|current| current >= wanted) {
         return clients_max;
     }
