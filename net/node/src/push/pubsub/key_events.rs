@@ -15,19 +15,18 @@ use fulmar_protocol::command::Publication;
 use fulmar_protocol::node::Encoder;
 use fulmar_shard::{Change, KeyEvent, KeyEventClasses, Shard};
 
-use super::PubSub;
+use super::{PubSub, warn_if_full};
 use crate::client::pushes::Pushes;
 use crate::client::registry::Registration;
 use crate::cluster::shared::Shared;
 use crate::cluster::view::{Owner, Views};
+use crate::link::links::PUBLISHED_BYTES_MAX;
 use crate::locks::lock;
 
 /// How long another node counts as listening after it has said so.
 const LISTENS_MS: u64 = 5_000;
 /// How often this node says so.
 const REPEAT_MS: u64 = 1_000;
-/// The most bytes of events that wait to be sent. Further ones are lost, like messages on a full link.
-const OUTGOING_BYTES_MAX: usize = 8 << 20;
 /// All channels of events begin so.
 const PREFIX: &[u8] = b"__key";
 
@@ -140,8 +139,10 @@ impl KeyEvents {
             if elsewhere[index] {
                 let (mut remote, mut bytes) = (lock(&self.remote), Vec::new());
                 publication.encode_event(&mut bytes);
-                if remote.outgoing.len() < OUTGOING_BYTES_MAX {
+                // No link would take more.
+                if remote.outgoing.len() < PUBLISHED_BYTES_MAX {
                     Encoder::new(&mut remote.outgoing).published(&bytes, true);
+                    warn_if_full(&remote.outgoing);
                 }
             }
         }

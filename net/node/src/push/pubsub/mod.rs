@@ -76,6 +76,15 @@ impl Part {
     }
 }
 
+/// `outgoing` has just got a message for other nodes.
+fn warn_if_full(outgoing: &[u8]) {
+    if outgoing.len() >= PUBLISHED_BYTES_MAX {
+        tracing::warn!(
+            "32 MiB of messages or keyspace events were published at once; subscribers at other nodes miss any further ones of this burst"
+        );
+    }
+}
+
 impl PubSub {
     pub(crate) fn new(cores_count: usize, hasher: KeyHasher) -> Self {
         let part = || Part {
@@ -226,6 +235,7 @@ impl PubSub {
         while let Some(part) = parts.next() {
             encoder.published(part, parts.peek().is_none());
         }
+        warn_if_full(&outgoing);
     }
 
     pub(crate) fn has_outgoing(&self, core: usize) -> bool {
