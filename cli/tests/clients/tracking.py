@@ -10,6 +10,7 @@ import time
 from checks import check, parallel
 from cluster import Cluster
 from harness import Skip, require, wait_until
+from keeping.data import send_all
 from resp import Closed, Connection, decode, encode
 
 try:
@@ -388,6 +389,41 @@ def in_a_cluster(context):
         cluster.wait_ready(60)
         write("5")
         expect_current(keepers, "5", "after ranges moved")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def forwarded_reads_are_invalidated(context):
+    """Also those that block or that a script hides, and while the pipeline never runs empty."""
+    with Cluster(context, 2) as cluster:
+        owner, other = sorted(cluster.nodes, key=lambda node: node is not cluster.owner_of("a"))
+        owner.call("XADD", "{a}stream", "1-1", "field", 1)
+        mset = encode("MSET", "{a}count", 1, cluster.key_of(other), 1)
+        for read, filler, expected in ((("XREAD", "BLOCK", 100, "STREAMS", "{a}stream", 0), encode("PING"), b"{a}stream"),
+                                       (("EVAL_RO", "return redis.call('GET', '{a}hidden')", 1, "{a}key"), encode("PING"), b"_"),
+                                       (("GET", "{a}key"), mset, b"{a}key"),
+                                       (("GET", "{a}key"), encode("SET", "{a}count", 1), b"{a}key")):
+            with Connection(other.port) as link:
+                link.ok("HELLO", 3)
+                link.ok("CLIENT", "TRACKING", "ON")
+                link.send(encode(*read) + filler * 50)
+                for _ in range(3_000):
+                    if (frame := link.frame()).startswith(b">"):
+                        break
+                    link.send(filler)
+                require(frame.startswith(b">") and frame.endswith(expected + b"\r\n"), f"{read} gets no invalidation, but {frame}")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_large_transaction_is_heard_at_another_node(context):
+    count = 10_000
+    with Cluster(context, 2, max_memory="256MiB") as cluster:
+        owner, other = sorted(cluster.nodes, key=lambda node: node is not cluster.owner_of("a"))
+        with owner.connect(30) as link, other.connect(10) as subscriber:
+            link.ok("CONFIG", "SET", "notify-keyspace-events", "KEA")
+            subscriber.ok("SUBSCRIBE", "__keyevent@0__:set")
+            send_all(link, [("MULTI",), *(("SET", f"{{a}}{number:0500}", 1) for number in range(count)), ("EXEC",)])
+            for number in range(count):
+                require(subscriber.reply()[2].endswith(b"%05d" % number), f"event {number} is missing")
 
 
 if __name__ == "__main__":

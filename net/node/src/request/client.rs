@@ -12,6 +12,7 @@ use fulmar_shard::{Database, Input, Now, Transit, Waiter};
 use super::jobs::news::News;
 use super::rates::Meter;
 use super::submit::RunningJob;
+use super::tracked::ForeignReads;
 use super::writes::Writes;
 use super::{Context, Stage};
 use crate::admin::authenticate_by_certificate;
@@ -97,8 +98,7 @@ pub(crate) struct Client {
     pub(super) writes: Option<Box<Writes>>,
     /// What other nodes must learn before it gets its reply.
     pub(super) news: Vec<News>,
-    /// Keys that it tracks and has read at other nodes, and whose replies have not come yet.
-    pub(super) foreign_keys: Vec<Box<[u8]>>,
+    pub(super) foreign_reads: Option<Box<ForeignReads>>,
     /// The version of the users when its own was last looked up.
     users_generation: u64,
     pub(super) checks: Checks,
@@ -197,7 +197,7 @@ impl Client {
             transit: Transit::default(),
             writes: None,
             news: Vec::new(),
-            foreign_keys: Vec::new(),
+            foreign_reads: None,
             users_generation,
             checks: Checks::default(),
             meter: Meter::default(),
@@ -409,7 +409,7 @@ impl Client {
     /// Whether it has something to do without new input.
     #[inline]
     pub(crate) fn has_pending(&self) -> bool {
-        self.waiting.is_some() || !self.foreign_keys.is_empty() || self.transit.is_waiting()
+        self.waiting.is_some() || self.foreign_reads.is_some() || self.transit.is_waiting()
     }
 
     /// Makes room for `bytes` more of a long command.

@@ -90,7 +90,7 @@ impl Client {
             _ = (reserved.reserve(staged_bytes, Purpose::Work, context.tokens))
                 .or_else(|_| reserved.reserve(staged_bytes, Purpose::OnlyCopy, context.tokens));
         }
-        self.note_foreign_keys(spec, args, false);
+        self.note_foreign_keys((spec, args), false, &context.dispatcher.scripts);
         let is_alone = self.is_last_command && pending_count == 0;
         let may_get_offer =
             self.pipelining.will_wait(is_alone) && ReplyNeed::applies_to(spec, args);

@@ -7,10 +7,21 @@ use fulmar_commands::table::{CommandId, CommandSpec, Flags, Scope};
 
 use super::{Client, Context};
 use crate::dispatch::halt::{Attempt, Event};
+use crate::script::CoreScripts;
 use crate::wire::output::Output;
 
-/// The most keys that were read at other nodes and have no reply yet; further commands wait.
-const FOREIGN_KEYS_MAX: usize = 1_024;
+/// Further commands wait once so many keys and later forwarded commands have been noted, so that an invalidation is not put off.
+const FOREIGN_COUNT_MAX: usize = 1_024;
+
+/// What a client that tracks keys has read at other nodes, until it has the replies.
+#[derive(Default)]
+pub(super) struct ForeignReads {
+    keys: Vec<Box<[u8]>>,
+    /// A script may have read other keys than these.
+    has_undeclared: bool,
+    /// The commands that were forwarded since the first of them.
+    commands_count: usize,
+}
 
 impl Client {
     /// A command has ended, executed or not. CLIENT CACHING applies to the command or transaction after it.
@@ -28,7 +39,9 @@ impl Client {
     }
 
     pub(super) fn require_room_for_foreign_keys(&self, output: &Output) -> Attempt {
-        match self.foreign_keys.len() < FOREIGN_KEYS_MAX {
+        let has_room =
+            |reads: &ForeignReads| reads.keys.len() + reads.commands_count < FOREIGN_COUNT_MAX;
+        match self.foreign_reads.as_deref().is_none_or(has_room) {
             true => Ok(()),
             false if output.pending_count() > 0 => Err(Event::Reply.into()),
             false => Err(Event::Turn.into()),
@@ -36,24 +49,36 @@ impl Client {
     }
 
     /// A command goes to other nodes. `is_asked`: it follows CLIENT CACHING or TRACKING in a queue.
-    pub(super) fn note_foreign_keys(&mut self, spec: &CommandSpec, args: &[&[u8]], is_asked: bool) {
-        let reads = spec.flags.contains(Flags::READONLY) || spec.scope == Scope::Script;
+    pub(super) fn note_foreign_keys(
+        &mut self,
+        (spec, args): (&'static CommandSpec, &[&[u8]]),
+        is_asked: bool,
+        scripts: &CoreScripts<'_>,
+    ) {
+        let is_script = spec.scope == Scope::Script;
+        let reads = spec.flags.contains(Flags::READONLY) || is_script;
         if reads && (is_asked || self.state.tracking.is_next_kept()) {
-            self.foreign_keys.extend(spec.keys_in(args).map(Into::into));
+            let noted = self.foreign_reads.get_or_insert_default();
+            noted.keys.extend(spec.keys_in(args).map(Into::into));
+            noted.has_undeclared |= is_script && !scripts.uses_only_declared_keys(spec, args);
+        } else if let Some(noted) = &mut self.foreign_reads {
+            noted.commands_count += 1;
         }
     }
 
     /// Tells it that the values from other nodes are outdated, once it has all of them.
     #[inline]
     pub(crate) fn invalidate_foreign_keys(&mut self, context: &Context<'_, '_>) {
-        if !self.foreign_keys.is_empty()
+        if self.foreign_reads.is_some()
             && context.output.pending_count() == 0
             && !self.is_gathering()
+            && let Some(mut reads) = self.foreign_reads.take()
+            && (reads.has_undeclared || !reads.keys.is_empty())
         {
-            let mut keys = std::mem::take(&mut self.foreign_keys);
-            keys.sort_unstable();
-            keys.dedup();
-            (context.dispatcher.process().tracking).invalidate(self.state.id, Some(&keys));
+            reads.keys.sort_unstable();
+            reads.keys.dedup();
+            let keys = (!reads.has_undeclared).then_some(&reads.keys[..]);
+            (context.dispatcher.process().tracking).invalidate(self.state.id, keys);
         }
     }
 }

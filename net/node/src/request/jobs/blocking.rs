@@ -300,6 +300,11 @@ impl Blocked {
         }
         match (self.result.take(), client.registration.unblocking()) {
             (Some(Ok(reply)), _) => {
+                client.note_foreign_keys(
+                    (self.spec, &self.args.args()),
+                    false,
+                    &context.dispatcher.scripts,
+                );
                 pass_on(self.spec.id, &reply, form, context);
                 return Ok(());
             }

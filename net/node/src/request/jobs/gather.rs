@@ -307,7 +307,7 @@ impl Client {
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         context.require_no_pending()?;
-        self.require_room_for_foreign_keys(context.output)?;
+        self.invalidate_foreign_keys(context);
         let selected = last_selected(&self.transaction, context.dispatcher.process().databases());
         let (gather, sequel) = match request.spec.id {
             CommandId::EXEC => match self.take_queue(context)? {
@@ -344,7 +344,11 @@ impl Client {
             _ => {
                 let mut gather = context.new_gather(false);
                 gather.add(request.spec, request.unstaged(context)?);
-                self.note_foreign_keys(request.spec, request.argv.args, false);
+                self.note_foreign_keys(
+                    (request.spec, request.argv.args),
+                    false,
+                    &context.dispatcher.scripts,
+                );
                 (gather, None)
             }
         };
@@ -505,7 +509,7 @@ impl Client {
                 spec.id,
                 CommandId::CLIENT_CACHING | CommandId::CLIENT_TRACKING
             );
-            self.note_foreign_keys(spec, &args, is_asked);
+            self.note_foreign_keys((spec, &args), is_asked, &dispatcher.scripts);
         }
         Ok(())
     }
