@@ -10,6 +10,7 @@ import os
 import random
 import re
 import shutil
+import resource
 import signal
 import socket
 import ssl
@@ -631,6 +632,13 @@ def changed_files(context):
                 started = time.monotonic()
                 wait_until(lambda: shown(made.server), CHANGED_FILE_SECONDS_MAX, "the new one without a signal", 0.1)
                 context.note(f"seen after {time.monotonic() - started:.1f} s")
+                limits = resource.prlimit(server.pid, resource.RLIMIT_NOFILE)
+                resource.prlimit(server.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+                for source, target in zip(made.renewed, live):
+                    put(source, target)
+                time.sleep(2.5)
+                resource.prlimit(server.pid, resource.RLIMIT_NOFILE, limits)
+                wait_until(lambda: shown(made.renewed), CHANGED_FILE_SECONDS_MAX, "the new one once files can be opened", 0.1)
                 equal(inside.ok("PING"), b"PONG", "who was in")
 
 

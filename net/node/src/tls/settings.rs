@@ -37,6 +37,8 @@ struct Current {
     /// The modification time of each file at the last check.
     changed: Vec<Option<Duration>>,
     checked_at: Time,
+    /// The last reload could not open a file, which may pass without a change to that file.
+    is_to_retry: bool,
     /// The second of the last refused connection, and the number of them in it.
     refusals: (u64, u32),
 }
@@ -50,6 +52,7 @@ impl TlsSettings {
             configs,
             changed,
             checked_at: Time(0),
+            is_to_retry: false,
             refusals: (0, 0),
         })))
     }
@@ -141,6 +144,8 @@ impl TlsSettings {
         if changed != before {
             self.lock().changed = changed;
             self.reload(files);
+        } else if self.lock().is_to_retry && Configs::from_files(&config, files).is_ok() {
+            self.reload(files);
         }
     }
 
@@ -150,7 +155,10 @@ impl TlsSettings {
         let path = path.display();
         match self.change(files, |_| {}) {
             Ok(()) => tracing::info!("reloaded the certificate {path} for new connections"),
-            Err(error) => tracing::warn!("cannot reload the certificate {path}: {error}"),
+            Err(error) => {
+                self.lock().is_to_retry = matches!(error, TlsError::File { .. });
+                tracing::warn!("cannot reload the certificate {path}: {error}");
+            }
         }
     }
 
