@@ -6,12 +6,13 @@ import os
 import re
 import shutil
 import signal
+import subprocess
 import sys
 import tempfile
 import time
 
 from acl_rules import BROKEN_FILES, DIALOGUES, FILE, USERS, Both, Generator, commands, in_order
-from checks import check
+from checks import check, parallel
 from cluster import Cluster
 from cluster_network import Network
 from generated_cases import COMMANDS
@@ -604,6 +605,39 @@ def in_a_cluster(context):
             node.start(wait=False)
         cluster.wait_ready()
         wait_until(lambda: known(b"carl"), context.patience(2), "all were away")
+
+
+@check(timeout=30, shards=(4,), dispatch=("borrow",), only="fulmar")
+def what_is_saved_is_loaded_again(context):
+    """Also if several cores save at once."""
+    with tempfile.NamedTemporaryFile(delete=False) as file, context.serve(aclfile=file.name) as server, Connection(server.port) as link:
+        def save_often():
+            with Connection(server.port) as own:
+                equal({own.call("ACL", "SAVE") for _ in range(50)}, {b"OK"}, "ACL SAVE")
+
+        os.chmod(file.name, 0o664)
+        link.ok("ACL", "SETUSER", "all", "%R~*", "%W~*", "%R~more")
+        link.ok("CONFIG", "SET", "requirepass", "passing")
+        link.ok("ACL", "SETUSER", "default", "nopass")
+        parallel(save_often, [()] * 6, 25)
+        saved = link.ok("ACL", "LIST")
+        link.ok("ACL", "LOAD")
+        equal((link.ok("ACL", "LIST"), os.stat(file.name).st_mode & 0o777), (saved, 0o664), "the users, and the file's mode")
+
+
+@check(timeout=30, shards=(1,), only="fulmar")
+def damaged_records_open_no_node(context):
+    with Cluster(context, 1, replicas=0) as cluster:
+        (node,) = cluster.nodes
+        node.call("ACL", "SETUSER", "app", "on", "nopass", "+@all", "-flushall")
+        node.terminate()
+        with open(path := f"{node.directory}/users.records", "rb") as file:
+            whole = file.read()
+        for text in bytes(len(whole)), whole[:whole.index(b" -flushall")]:
+            with open(path, "wb") as file:
+                file.write(text)
+            done = subprocess.run(node.command(), capture_output=True, timeout=10, check=False)
+            require(done.returncode == 1 and b"users.records is damaged" in done.stderr, done)
 
 
 if __name__ == "__main__":

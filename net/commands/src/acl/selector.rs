@@ -42,7 +42,8 @@ impl Patterns {
 
     /// The patterns as rules: `all`, or each pattern behind the sign for its access.
     fn describe(&self, all: &str, sign: impl Fn(u8) -> &'static str) -> Vec<u8> {
-        if self.are_all {
+        // No pattern may follow this one in a file.
+        if self.are_all || self.list.contains(&(b"*"[..].into(), READ | WRITE)) {
             return all.into();
         }
         let patterns = self.list.iter();

@@ -38,6 +38,8 @@ pub(crate) struct Access {
     /// The same when the configuration was last read.
     reloaded: Mutex<Option<Password>>,
     file: Option<PathBuf>,
+    /// Held while that file is saved or loaded.
+    file_turn: Mutex<()>,
     log: Mutex<AclLog>,
     cluster: Option<Arc<ClusterUsers>>,
 }
@@ -78,6 +80,7 @@ impl Access {
             configured: password,
             reloaded: Mutex::new(password),
             file: file.map(Path::to_owned),
+            file_turn: Mutex::default(),
             log: Mutex::default(),
             cluster: cluster.map(|(own, directory)| {
                 Arc::new(ClusterUsers {
@@ -100,6 +103,12 @@ impl Access {
         if let Some(cluster) = &access.cluster {
             let path = lock(&cluster.path).clone();
             match access.host.read(&path) {
+                Ok(text) if !UserRecords::is_intact(&text) => {
+                    let path = path.display();
+                    return Err(format!(
+                        "{path} is damaged; delete it to start with the configured users, and get the changes again from the other nodes"
+                    ));
+                }
                 Ok(text) => {
                     let of_file = access.users();
                     access.add_configured();
@@ -177,8 +186,15 @@ impl Access {
             users.set(name, rules)?;
             (users.get(name)).map_or(Ok(()), |user| self.require_shareable(user))?;
             self.record_changes(before, users, self.host.unix_ms(), grants_configured);
-            Ok(())
-        })
+            Ok::<_, CommandError>(())
+        })?;
+        if self.users().default_user().takes_any_password() {
+            // ACL LOAD must not bring back the password of a CONFIG SET.
+            let reloaded = *lock(&self.reloaded);
+            let mut password = lock(&self.password);
+            *password = password.and(reloaded);
+        }
+        Ok(())
     }
 
     fn require_shareable(&self, user: &User) -> Result<(), CommandError> {
@@ -290,6 +306,7 @@ impl Access {
 
     /// Replaces all users with those of the file.
     pub(crate) fn load(&self) -> Result<(), CommandError> {
+        let _turn = lock(&self.file_turn);
         let users = self.users_of_file()?;
         self.change(|old| {
             // A user who stays the same is not sent to other nodes.
@@ -384,6 +401,7 @@ impl Access {
     /// Replaces the file atomically with the present users.
     pub(crate) fn save(&self) -> Result<(), CommandError> {
         let path = self.file.as_ref().ok_or(CommandError::AclNoFile)?;
+        let _turn = lock(&self.file_turn);
         self.host.replace(path, &self.users().to_file()).map_err(|error| {
             // The file is replaced, which needs its directory.
             let advice = self.host.access_advice(path.parent().unwrap_or(path), &error);

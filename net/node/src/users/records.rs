@@ -82,6 +82,12 @@ impl UserRecords {
         is_changed
     }
 
+    /// Whether a text consists of whole records. One that is cut short could give a user more rights.
+    pub(crate) fn is_intact(text: &[u8]) -> bool {
+        let mut lines = text.split_inclusive(|&byte| byte == b'\n');
+        lines.all(|line| line.strip_suffix(b"\n").and_then(parse).is_some())
+    }
+
     /// Takes the newer records from a text, and returns the names of their users.
     pub(crate) fn merge(&mut self, text: &[u8]) -> Vec<Box<[u8]>> {
         let mut changed = Vec::new();

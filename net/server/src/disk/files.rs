@@ -23,6 +23,8 @@ impl Files for System {
         let mut options = fs::OpenOptions::new();
         options.write(true).create_new(true).mode(mode);
         let mut file = options.open(&beside)?;
+        // The umask may have taken some away.
+        _ = file.set_permissions(fs::Permissions::from_mode(mode));
         file.write_all(content)?;
         file.sync_all()?;
         fs::rename(&beside, path)?;
