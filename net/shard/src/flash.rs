@@ -255,7 +255,8 @@ impl Shard {
 
     /// Brings strings back that may no longer be evicted, since a policy or a rule has changed.
     pub(crate) fn rescue_protected(&mut self, now: Time) {
-        let Some(flash) = &self.consumers.flash else {
+        // The rest of a snapshot may need that memory.
+        let (Some(flash), false) = (&self.consumers.flash, self.fit.is_under_way) else {
             return;
         };
         for (database, name) in self.cache.protected_stubs(RESCUED_MAX) {

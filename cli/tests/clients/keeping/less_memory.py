@@ -153,3 +153,13 @@ def values_that_are_left_out_are_reported(context):
         with Connection(server.port) as link:
             link.ok("MSET", "new", 1, "newer", 2)
         wait_until(lambda: "1 items did not fit" in server.log_tail(), 20, "the error in the log")
+
+
+@check(timeout=60, **ONCE)
+def protected_values_outlast_a_start_without_their_flash_file(context):
+    folder = tempfile.mkdtemp()
+    with context.serve(snapshot_dir=folder, max_memory="32MiB", flash_dir=folder, flash_size="128MiB") as server, loaded(server.port) as link:
+        send_all(link, [("SET", number, os.urandom(4_000)) for number in range(12_000)])
+    with smaller(context, folder, eviction="noeviction") as (server, link):
+        link.ok("SAVE")
+        require("cache.snapshot.refused" in os.listdir(folder), server.log_tail())

@@ -28,6 +28,8 @@ pub(crate) struct Load {
     pub(crate) is_abandoned: AtomicBool,
     /// Records were left out because their range is too old.
     pub(crate) has_outdated: AtomicBool,
+    /// Keys that may not be evicted were left out, since the flash file is gone.
+    pub(crate) lacks_protected: AtomicBool,
     pub(crate) damage: Mutex<Option<Damage>>,
     /// The ranges of which items were left out that other copies may have.
     pub(crate) incomplete: Mutex<RangeSet>,
@@ -46,6 +48,7 @@ impl Load {
             reading_count: AtomicUsize::new(cores_count),
             is_abandoned: AtomicBool::new(false),
             has_outdated: AtomicBool::new(false),
+            lacks_protected: AtomicBool::new(false),
             damage: Mutex::new(None),
             incomplete: Mutex::default(),
         }

@@ -39,6 +39,8 @@ pub enum Pass {
 /// What has not fitted into a shard.
 #[derive(Default)]
 pub(crate) struct Fit {
+    /// Records have been loaded, and more may follow.
+    pub(crate) is_under_way: bool,
     /// Then there is only one pass.
     pub(super) is_beside_clients: bool,
     /// The values that lack their last effects if that pass fails.

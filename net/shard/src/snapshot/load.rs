@@ -258,6 +258,7 @@ impl Shard {
             .iter()
             .filter(|placed| placed.shard == self.index())
             .collect();
+        self.fit.is_under_way = true;
         let exceeded = self.cache.exceed_maximums(true);
         let mut ahead = own.iter();
         ahead

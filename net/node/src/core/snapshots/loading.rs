@@ -325,6 +325,12 @@ impl Reader {
                 "some keys are left out, since they are older than --snapshot-max-age: the node had not caught up on their ranges when it saved the snapshot. {KEPT}"
             );
         }
+        let lacks_protected = self.load.lacks_protected.load(Ordering::Relaxed);
+        if lacks_protected {
+            tracing::error!(
+                "keys that may not be evicted are left out, since their values are in the missing flash file. {KEPT}"
+            );
+        }
         if process.cluster.is_none()
             && let missing @ 1.. = summary.missing_ranges_count()
         {
@@ -338,6 +344,7 @@ impl Reader {
         // The next snapshot would leave out the copies that lack their values on flash.
         let is_partial = snapshots.skips_evictable
             || has_outdated
+            || lacks_protected
             || snapshots.lacks_flash && process.cluster.is_some();
         // The cluster may discard the writes of a branch.
         let is_provisional = summary
@@ -397,9 +404,11 @@ fn leave_out_unusable(records: &mut Vec<Placed<'_>>, load: &Load, process: &Proc
         if is_outdated {
             load.has_outdated.store(true, Ordering::Relaxed);
         }
-        is_outdated
-            || snapshots.skips_evictable && is_evictable()
-            || snapshots.lacks_flash && record.location().is_some()
+        let lacks_value = snapshots.lacks_flash && record.location().is_some();
+        if lacks_value && !is_evictable() {
+            load.lacks_protected.store(true, Ordering::Relaxed);
+        }
+        is_outdated || snapshots.skips_evictable && is_evictable() || lacks_value
     });
     unusable
         .filter_map(|record| Range::from_index(record.range()))
