@@ -93,6 +93,7 @@ impl Process {
             limit: self.budget.limit(),
             eviction: self.tuning.eviction(),
             common_bytes: self.shares.common_bytes.load(Relaxed),
+            ..self.config.conditions()
         }
     }
 

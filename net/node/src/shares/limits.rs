@@ -23,6 +23,8 @@ pub(crate) struct Conditions {
     pub(crate) eviction: Eviction,
     /// The memory that no share can have, such as the index.
     pub(crate) common_bytes: usize,
+    /// The node holds no keys, so it leaves it to the others to judge the rules.
+    pub(crate) is_vote_only: bool,
 }
 
 /// The best that can be made of some rules. They can be in conflict after two nodes have accepted changes at once.
@@ -54,6 +56,9 @@ impl Limits {
             }
         }
         limits.fit(conditions);
+        if conditions.is_vote_only {
+            limits.conflicts.clear();
+        }
         if let [only] = &mut limits.shares[..] {
             *only = Share {
                 confirmed_since: only.confirmed_since,
@@ -145,6 +150,7 @@ impl Limits {
             limit,
             eviction,
             common_bytes,
+            ..
         }: Conditions,
     ) {
         let is_unbounded =

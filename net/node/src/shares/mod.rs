@@ -157,11 +157,12 @@ impl Config {
         Limits::of(&self.shares, self.conditions()).check()
     }
 
-    fn conditions(&self) -> Conditions {
+    pub(crate) fn conditions(&self) -> Conditions {
         Conditions {
             limit: usize::try_from(self.memory_bytes_max).unwrap_or(usize::MAX),
             eviction: self.eviction,
             common_bytes: 0,
+            is_vote_only: (self.cluster.as_ref()).is_some_and(|one| one.is_vote_only),
         }
     }
 }

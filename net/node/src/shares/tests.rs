@@ -17,6 +17,7 @@ fn limits(text: &str, eviction: Eviction) -> Limits {
         Conditions {
             limit: 100 * MIB,
             common_bytes: 5 * MIB,
+            is_vote_only: false,
             eviction,
         },
     )
