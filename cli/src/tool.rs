@@ -37,7 +37,12 @@ impl Target {
         let mut failure = None;
         for address in &self.node {
             match Node::connect(address, &self.login) {
-                Ok(node) => return Ok(node),
+                Ok(node) if self.node.len() == 1 => return Ok(node),
+                // A stalled node still accepts connections.
+                Ok(mut node) => match node.ping() {
+                    Ok(()) | Err(NodeError::Refused { .. }) => return Ok(node),
+                    Err(error) => failure = Some(error),
+                },
                 Err(error) => failure = Some(error),
             }
         }

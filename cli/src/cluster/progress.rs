@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use fulmar_cluster::coordinator::timing::{EXTRA_TIMEOUT_MS_MAX, OPERATOR_REQUEST_MS, SILENT_MS};
 
 use super::status::{self, Status};
+use super::stop;
 use crate::line::Line;
-use crate::node::{Node, NodeError, PONG_MAX};
+use crate::node::{Node, NodeError, PONG_MAX, info_field};
 use crate::tool::Ending;
 
 /// The wait ends when the node has not answered for this long, and has neither handed over a range nor stopped.
@@ -44,7 +45,16 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
         .filter(|member| member.node != own && member.heard);
     let others: Vec<String> = others.map(status::Member::address).collect();
     let lost_before = lost_ranges(&node, if waits { &others } else { &[] });
-    let loses_all = status.members.len() == 1 && has_unsaved_keys(&mut node);
+    let info = node.query::<String>(&["INFO", "memory", "persistence", "keyspace"], PONG_MAX);
+    let info = info.unwrap_or_default();
+    let has_last_keys = status.members.len() == 1 && info.contains(":keys=");
+    let loses_all = has_last_keys && info.contains("snapshots_enabled:0");
+    let saves_all = has_last_keys && !loses_all;
+    if saves_all && waits {
+        stop::try_saving(&mut node).inspect_err(|_| {
+            errln!("fulmar: the last node has not saved a snapshot, so it was not stopped");
+        })?;
+    }
     node.ask::<()>(&["DRAIN"])?;
     if loses_all {
         outln!(
@@ -85,7 +95,8 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
         if is_gone {
             line.end();
             // If no other member answers, the last that was seen holds.
-            let left = look(&node, &others).map_or(left, |after| after.primaries(&own));
+            let after = look(&node, &others);
+            let left = after.as_ref().map_or(left, |after| after.primaries(&own));
             if left > 0 && status.members.len() > 1 {
                 outln!(
                     "{} has stopped without handing over {left} ranges; its log says what was lost",
@@ -103,7 +114,21 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
                 );
                 return Ok(Ending::Unwell);
             }
+            if let Some((drained, after)) = status.member(&own).zip(after)
+                && let Some(reason) = shortage(drained, &info, &after)
+            {
+                outln!(
+                    "{} has stopped, but {reason}, so it probably lacks some",
+                    node.address()
+                );
+                return Ok(Ending::Unwell);
+            }
             outln!("{} is drained and has stopped", node.address());
+            if saves_all {
+                outln!(
+                    "It has saved a snapshot, and now adds the latest writes. Let its process end."
+                );
+            }
             return Ok(ending);
         }
         if line.wait() {
@@ -115,10 +140,22 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
     Ok(Ending::Unwell)
 }
 
-/// Whether it has keys, and will save no snapshot when it stops.
-fn has_unsaved_keys(node: &mut Node) -> bool {
-    let info = node.query::<String>(&["INFO", "persistence", "keyspace"], PONG_MAX);
-    info.is_ok_and(|info| info.contains("snapshots_enabled:0") && info.contains(":keys="))
+/// Why a smaller member that has taken over can't have all its keys. `info` is that of the drained node.
+fn shortage(drained: &status::Member, info: &str, after: &Status) -> Option<String> {
+    let bytes: u64 = info_field(info, "used_memory_dataset")?.parse().ok()?;
+    let range_bytes = bytes / drained.copies_count().max(1);
+    after.members.iter().find_map(|member| {
+        let mib = member
+            .memory_mib
+            .filter(|&mib| Some(mib) < drained.memory_mib)?;
+        let needed_mib = (member.primaries as u64 * range_bytes) >> 20;
+        (needed_mib > mib.into()).then(|| {
+            format!(
+                "{} has only {mib} MiB for {needed_mib} MiB of keys",
+                member.address()
+            )
+        })
+    })
 }
 
 /// The statuses of the nodes that answer.
@@ -187,6 +224,13 @@ pub(super) fn fail_over(mut node: Node, waits: bool) -> Result<Ending, NodeError
 
 /// CLUSTER REBALANCE.
 pub(super) fn rebalance(mut node: Node, wanted: &Moves, waits: bool) -> Result<Ending, NodeError> {
+    if !status_once_dead_are_removed(&mut node)?.has_quorum() {
+        errln!(
+            "fulmar: {} has no quorum, so it can't change the moves",
+            node.address()
+        );
+        return Ok(Ending::Unwell);
+    }
     match wanted {
         Moves::Cancel => node.ask::<()>(&["REBALANCE", "CANCEL"])?,
         Moves::Go(None) => node.ask::<()>(&["REBALANCE"])?,
@@ -207,7 +251,10 @@ pub(super) fn watch_moves(mut node: Node, is_cancelled: bool) -> Result<Ending, 
     loop {
         let status = node.status()?;
         let moves = &status.moves;
-        line.show(status::moves(moves));
+        line.show(match &status.waiting_for {
+            Some(what) => format!("{}; {what}", status::moves(moves)),
+            None => status::moves(moves),
+        });
         let is_done = if is_cancelled {
             moves.paused && moves.filling == 0
         } else {
@@ -276,6 +323,19 @@ fn status_once_deaths_are_noticed(node: &mut Node) -> Result<Status, NodeError> 
         }
         std::thread::sleep(Duration::from_millis(50));
     }
+}
+
+/// Also waits for the failover of those members, if there is a quorum for it.
+fn status_once_dead_are_removed(node: &mut Node) -> Result<Status, NodeError> {
+    let (mut status, noticed) = (status_once_deaths_are_noticed(node)?, Instant::now());
+    while status.has_quorum()
+        && status.members.iter().any(|one| !one.heard)
+        && noticed.elapsed() < HEARD_MAX
+    {
+        std::thread::sleep(Duration::from_millis(50));
+        status = node.status()?;
+    }
+    Ok(status)
 }
 
 /// Makes a side form a branch although it has `--minority refuse` or lacks the data, and returns the founder.

@@ -125,6 +125,10 @@ impl Status {
         self.members.iter().find(|member| member.node == node)
     }
 
+    pub(super) fn has_quorum(&self) -> bool {
+        !self.provisional && !self.refuses_writes
+    }
+
     pub(super) fn sole_primary_address(&self) -> Option<String> {
         Some(self.member(self.sole_primary.as_ref()?)?.address())
     }
@@ -137,6 +141,10 @@ impl Member {
 
     pub(super) fn replica_address(&self) -> String {
         address(&self.host, self.replica_port)
+    }
+
+    pub(super) fn copies_count(&self) -> u64 {
+        (self.primaries + self.replicas + self.learners) as u64
     }
 
     pub(super) fn is_vote_only(&self) -> bool {

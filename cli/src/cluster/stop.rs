@@ -78,9 +78,7 @@ fn freeze(first: &mut Node, expected: &[Member]) -> Result<Option<Vec<Node>>, No
 fn save(first: &mut Node, nodes: &mut [Node]) -> Result<(), NodeError> {
     let begin = |node: &Node| {
         let mut saver = node.another(node.address())?;
-        Ok(thread::spawn(move || {
-            saver.query::<()>(&["SAVE"], SAVE_MAX)
-        }))
+        Ok(thread::spawn(move || try_saving(&mut saver)))
     };
     let mut saves: Vec<_> = nodes.iter().map(begin).collect::<Result<_, NodeError>>()?;
     while !saves.is_empty() {
@@ -89,16 +87,24 @@ fn save(first: &mut Node, nodes: &mut [Node]) -> Result<(), NodeError> {
         // Or the node's idle timeout could close this connection.
         first.ping()?;
         for save in saves.extract_if(.., |save| save.is_finished()) {
-            match save.join().expect("a query does not panic") {
-                // Stopping has never needed that right.
-                Err(NodeError::Refused { address, text }) if text.starts_with("NOPERM") => errln!(
-                    "fulmar: {address}: this user may not run SAVE, so the node stops without that test; check its exit code"
-                ),
-                saved => saved?,
-            }
+            save.join().expect("a query does not panic")?;
         }
     }
     Ok(())
+}
+
+/// Has a node save a snapshot, if this user may ask for that.
+pub(super) fn try_saving(node: &mut Node) -> Result<(), NodeError> {
+    match node.query::<()>(&["SAVE"], SAVE_MAX) {
+        // Stopping has never needed that right.
+        Err(NodeError::Refused { address, text }) if text.starts_with("NOPERM") => {
+            errln!(
+                "fulmar: {address}: this user may not run SAVE, so the node stops without that test; check its exit code"
+            );
+            Ok(())
+        }
+        saved => saved,
+    }
 }
 
 fn stay_frozen(nodes: &mut [Node]) -> Result<(), NodeError> {

@@ -53,7 +53,7 @@ pub(super) enum Limit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoPlan {
     #[error(
-        "fractions such as --write-share must be from 0 to 1; sizes, cores, zones and the network bandwidth must be above 0"
+        "fractions such as --write-share must be from 0 to 1; sizes, cores, zones and the network bandwidth must be above 0, and realistic"
     )]
     Input,
     #[error("a node of this size has no memory left for data; raise --node-memory")]
@@ -122,8 +122,11 @@ impl Load {
         let is_share = |share: f64| (0.0..=1.0).contains(&share);
         let shares =
             is_share(self.ttl_share) && is_share(self.write_share) && is_share(self.cold_share);
-        let sizes = self.data_bytes > 0 && self.key_bytes + self.value_bytes > 0;
-        let machine = self.node_cores > 0 && self.zones > 0 && self.node_bits_per_second > 0.0;
+        let sizes = self.data_bytes > 0
+            && (1..=u32::MAX.into()).contains(&self.key_bytes.saturating_add(self.value_bytes));
+        let machine = (1..=u16::MAX.into()).contains(&self.node_cores)
+            && self.zones > 0
+            && self.node_bits_per_second > 0.0;
         if !shares || !sizes || !machine || self.requests_per_second.is_nan() {
             return Err(NoPlan::Input);
         }

@@ -54,7 +54,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("[count]")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .ruled_like("keys")
-        .docs("7.4.0", "O(N)", "List all keys for a memcached client"),
+        .docs("7.4.0", "O(N)", "List all keys, in reply to memcached's lru_crawler metadump and stats cachedump"),
     write(("mcflush", 2), Group::Server, SLOW, Repeat::Never, Keys::All(Merge::Ok), flush)
         .syntax("delay")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
