@@ -9,8 +9,8 @@ import json
 import os
 import random
 import re
-import shutil
 import resource
+import shutil
 import signal
 import socket
 import ssl

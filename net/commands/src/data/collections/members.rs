@@ -97,7 +97,7 @@ impl Members {
     pub(super) fn shrink(&mut self, steps: &mut impl Pause) -> Replied {
         let old = std::mem::take(&mut self.names);
         steps.for_each(&mut self.members, |one| {
-            one.name = self.names.push(old.get(one.name))
+            one.name = self.names.push(old.get(one.name));
         })?;
         self.members.shrink_to_fit();
         steps.free(old.0)

@@ -339,7 +339,7 @@ impl Transfer {
                 let key = self.large.last_mut()?;
                 match key.next_part {
                     None if key.dumped.is_none() && text.starts_with(b"OOM") => {
-                        key.next_part = Some(0)
+                        key.next_part = Some(0);
                     }
                     Some(0) if text.starts_with(b"ERR") => key.next_part = None,
                     _ => {}
