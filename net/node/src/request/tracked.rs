@@ -56,11 +56,13 @@ impl Client {
         scripts: &CoreScripts<'_>,
     ) {
         let is_script = spec.scope == Scope::Script;
-        let reads = spec.flags.contains(Flags::READONLY) || is_script;
-        if reads && (is_asked || self.state.tracking.is_next_kept()) {
+        let only_reads = spec.flags.contains(Flags::READONLY);
+        if (only_reads || is_script) && (is_asked || self.state.tracking.is_next_kept()) {
             let noted = self.foreign_reads.get_or_insert_default();
             noted.keys.extend(spec.keys_in(args).map(Into::into));
-            noted.has_undeclared |= is_script && !scripts.uses_only_declared_keys(spec, args);
+            // No client keeps the result of a script that may write.
+            noted.has_undeclared |=
+                is_script && only_reads && !scripts.uses_only_declared_keys(spec, args);
         } else if let Some(noted) = &mut self.foreign_reads {
             noted.commands_count += 1;
         }
