@@ -298,6 +298,8 @@ mod tests {
         for (line, expected) in [
             ("user default on >secret ~* +@all", None),
             ("user default off nopass", None),
+            ("user default on nopass >secret ~* +@all", None),
+            ("user default on nopass -@all +ping", None),
             ("aclfile users.acl", None),
             ("user default on nopass ~* +@all", Some(true)),
             ("user other on >secret", Some(true)),

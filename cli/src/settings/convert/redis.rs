@@ -41,9 +41,7 @@ pub(super) fn translate(lines: &[(String, &str)]) -> Option<Translation> {
     let masters = all().filter(|words| words[0] == "sentinel-monitor");
     let masters: Vec<_> = masters.filter_map(|words| words.get(1).cloned()).collect();
     let has_users = all().any(|words| match &words[..] {
-        [name, user, rules @ ..] if name == "user" => {
-            user == "default" && !(rules.contains(&"on".into()) && rules.contains(&"nopass".into()))
-        }
+        [name, user, rules @ ..] if name == "user" => user == "default" && !allows_anyone(rules),
         _ => words[0] == "aclfile",
     });
     let sentinel_defaults: &[&str] = match has_users {
@@ -54,6 +52,13 @@ pub(super) fn translate(lines: &[(String, &str)]) -> Option<Translation> {
         true => of_server(&with_defaults(&DEFAULTS, with_paths_in_dir(directives))),
         false => of_sentinel(&with_defaults(sentinel_defaults, directives), &masters),
     })
+}
+
+/// Whether a user with these rules needs no password, and may run all commands.
+fn allows_anyone(rules: &[String]) -> bool {
+    let has = |rule| rules.iter().any(|one| one == rule);
+    let restricts = rules.iter().any(|rule| rule.starts_with(['>', '#', '-']));
+    has("on") && has("nopass") && (has("+@all") || has("allcommands")) && !restricts
 }
 
 fn with_defaults(defaults: &[&str], directives: Vec<Directive>) -> Vec<Directive> {
