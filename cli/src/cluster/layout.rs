@@ -18,8 +18,6 @@ const DECISION_MAX: Duration = Duration::from_secs(12);
 const ROUND_GAP: Duration = Duration::from_millis(50);
 /// The rest of a node's memory is for its log and its buffers.
 const ITEMS_PERCENT: u64 = 90;
-/// Values may be evicted from a fuller flash file.
-const FLASH_PERCENT: u64 = 70;
 
 pub(super) fn run(mut node: Node, layout: Layout, waits: bool) -> Result<Ending, NodeError> {
     let status = node.status()?;
@@ -47,7 +45,11 @@ pub(super) fn run(mut node: Node, layout: Layout, waits: bool) -> Result<Ending,
     }
     outln!("the layout is {layout}");
     // Only a new layout ends a pause.
-    if waits && (is_new || !status.moves.paused) {
+    let is_paused = status.moves.paused && !is_new;
+    if is_paused && status.moves.to_fill + status.moves.to_hand_over > 0 {
+        errln!("fulmar: the moves are paused; resume them with `fulmar cluster rebalance`");
+        Ok(Ending::Unwell)
+    } else if waits && !is_paused {
         progress::watch_moves(node, false)
     } else {
         Ok(Ending::Well)
@@ -82,20 +84,18 @@ fn why_too_large(node: &Node, status: &Status) -> Result<Option<String>, NodeErr
     let (mut all, mut shares) = (Need::default(), BTreeMap::<String, Need>::new());
     for member in status.members.iter().filter(|one| !one.is_vote_only()) {
         let mut node = node.another(&member.address())?;
-        let info: String = node.query(&["INFO", "memory", "flash"], REPLY_MAX)?;
+        let info: String = node.query(&["INFO", "memory"], REPLY_MAX)?;
         let number = |name| info_field(&info, name)?.parse::<u64>().ok();
         let [Some(used), Some(connections), Some(limit)] =
             ["used_memory", "used_memory_connections", "maxmemory"].map(number)
         else {
             return Err(node.unknown());
         };
-        // Only keys that may be evicted go to flash.
-        let evicts_all =
-            info_field(&info, "maxmemory_policy").is_some_and(|one| one.starts_with("allkeys"));
-        let [on_flash, flash_size] = ["flash_used_bytes", "flash_size_bytes"]
-            .map(|name| number(name).filter(|_| evicts_all).unwrap_or(0));
-        let room = limit / 100 * ITEMS_PERCENT + flash_size / 100 * FLASH_PERCENT;
-        all.add(member, used.saturating_sub(connections) + on_flash, room);
+        all.add(
+            member,
+            used.saturating_sub(connections),
+            limit / 100 * ITEMS_PERCENT,
+        );
         // The user may lack the right to list them.
         let listed: Vec<HashMap<String, Value>> = node
             .query(&["SHARE", "LIST"], REPLY_MAX)
@@ -103,11 +103,8 @@ fn why_too_large(node: &Node, status: &Status) -> Result<Option<String>, NodeErr
         for share in listed {
             let text = |name| String::from_redis_value_ref(share.get(name)?).ok();
             let number = |name| text(name)?.parse::<u64>().ok();
-            let may_use_flash =
-                flash_size > 0 && text("policy").is_some_and(|one| one.starts_with("allkeys"));
             if let (Some(name), Some(bytes), Some(max)) =
                 (text("name"), number("bytes"), number("max_bytes"))
-                && !may_use_flash
             {
                 shares.entry(name).or_default().add(member, bytes, max);
             }

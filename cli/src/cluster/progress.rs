@@ -45,7 +45,10 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
         .filter(|member| member.node != own && member.heard);
     let others: Vec<String> = others.map(status::Member::address).collect();
     let lost_before = lost_ranges(&node, if waits { &others } else { &[] });
-    let info = node.query::<String>(&["INFO", "memory", "persistence", "keyspace"], PONG_MAX);
+    let info = node.query::<String>(
+        &["INFO", "memory", "flash", "persistence", "keyspace"],
+        PONG_MAX,
+    );
     let info = info.unwrap_or_default();
     let has_last_keys = status.members.len() == 1 && info.contains(":keys=");
     let loses_all = has_last_keys && info.contains("snapshots_enabled:0");
@@ -142,13 +145,15 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
 
 /// Why a smaller member that has taken over can't have all its keys. `info` is that of the drained node.
 fn shortage(drained: &status::Member, info: &str, after: &Status) -> Option<String> {
-    let bytes: u64 = info_field(info, "used_memory_dataset")?.parse().ok()?;
+    let number = |name| info_field(info, name)?.parse::<u64>().ok();
+    let on_flash = number("flash_used_bytes").unwrap_or(0);
+    let bytes = number("used_memory_dataset")? + on_flash;
     let range_bytes = bytes / drained.copies_count().max(1);
     after.members.iter().find_map(|member| {
-        let mib = member
-            .memory_mib
-            .filter(|&mib| Some(mib) < drained.memory_mib)?;
-        let needed_mib = (member.primaries as u64 * range_bytes) >> 20;
+        let is_smaller = |mib: &u32| on_flash > 0 || Some(*mib) < drained.memory_mib;
+        let mib = member.memory_mib.filter(is_smaller)?;
+        // Its other ranges may be much smaller than those of the drained node.
+        let needed_mib = bytes.min(member.primaries as u64 * range_bytes) >> 20;
         (needed_mib > mib.into()).then(|| {
             format!(
                 "{} has only {mib} MiB for {needed_mib} MiB of keys",
@@ -163,7 +168,8 @@ fn statuses(node: &Node, addresses: &[String]) -> impl Iterator<Item = Status> {
     addresses.iter().filter_map(|address| {
         let mut other = node.another(address).ok()?;
         // A ping gives up on a stalled node much sooner.
-        other.ping().and_then(|()| other.status()).ok()
+        let answers = matches!(other.ping(), Ok(()) | Err(NodeError::Refused { .. }));
+        answers.then(|| other.status().ok())?
     })
 }
 
@@ -224,7 +230,12 @@ pub(super) fn fail_over(mut node: Node, waits: bool) -> Result<Ending, NodeError
 
 /// CLUSTER REBALANCE.
 pub(super) fn rebalance(mut node: Node, wanted: &Moves, waits: bool) -> Result<Ending, NodeError> {
-    if !status_once_dead_are_removed(&mut node)?.has_quorum() {
+    let status = match wanted {
+        Moves::Go(_) => status_once_dead_are_removed(&mut node),
+        Moves::Cancel => node.status(),
+    };
+    // The user may lack the right to ask.
+    if status.is_ok_and(|status| !status.has_quorum()) {
         errln!(
             "fulmar: {} has no quorum, so it can't change the moves",
             node.address()

@@ -15,9 +15,9 @@ from redis_py import equal
 ONCE = {"shards": (1,), "only": "fulmar"}
 
 
-def fill(node, count):
+def fill(node, count, prefix="job:"):
     with node.connect(30) as link:
-        send_all(link, (("SET", f"job:{number}", os.urandom(4_000)) for number in range(count)))
+        send_all(link, (("SET", f"{prefix}{number}", os.urandom(4_000)) for number in range(count)))
 
 
 @check(timeout=60, **ONCE)
@@ -88,3 +88,20 @@ def a_rebalance_just_after_a_death_replaces_the_copies(context):
         require("no quorum" in cluster.operator("rebalance", node=first, exit_code=1), "no reason is given")
         for node in first, second, third:
             node.kill()
+
+
+@check(timeout=100, **ONCE)
+def a_drain_of_one_large_range_raises_no_alarm(context):
+    """Nor does a user who may not ping."""
+    with Cluster(context, 3, start=False, max_memory="128MiB", weight=10) as cluster:
+        light, other, _ = cluster.nodes
+        light.flags.update(max_memory="256MiB", weight=1)
+        for node in cluster.nodes:
+            node.start()
+        wait_until(lambda: all(node.is_ready() for node in cluster.nodes), 30, "all are ready")
+        cluster.wait_still(light)
+        fill(light, 4_000, f"{{{cluster.key_of(light)}}}")
+        light.call("ACL", "SETUSER", "operator", "on", ">secret", "+cluster", "+info")
+        drain = [context.server, "cluster", "drain", "--node", f"redis://operator:secret@{light.host}:{light.port}"]
+        done = subprocess.run(drain, capture_output=True, timeout=60, check=False)
+        equal((done.returncode, light.server.wait(30), other.call("DBSIZE")), (0, 0, 4_000), done)

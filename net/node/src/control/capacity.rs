@@ -30,7 +30,8 @@ fn offered_mib(process: &Process) -> Option<u32> {
 pub(super) fn report_small_primaries(
     process: &Process,
     topology: &Topology,
-    range_bytes: u64,
+    bytes: u64,
+    ranges_count: u64,
 ) -> u64 {
     let of_member = |member: &Member| {
         let own = Member {
@@ -42,7 +43,9 @@ pub(super) fn report_small_primaries(
             .ranges()
             .filter(|(_, copies)| copies.primary == member.id)
             .count() as u64;
-        let needed_mib = Some((count * range_bytes) >> 20).filter(|&needed| needed > mib.into())?;
+        // Its other ranges may be much smaller than those of this node.
+        let needed_bytes = bytes / ranges_count * count.min(ranges_count);
+        let needed_mib = Some(needed_bytes >> 20).filter(|&needed| needed > mib.into())?;
         tracing::warn!(
             "node {} has only {mib} MiB for {needed_mib} MiB of keys, so it probably lacks some",
             member.id

@@ -28,8 +28,8 @@ pub(crate) fn report_drain(process: &Process) -> Option<Unsaved> {
             bytes += stats.key_bytes + stats.value_bytes;
         }
     }
-    if let Some((view, range_bytes)) = shared.views.current().zip(bytes.checked_div(ranges_count)) {
-        let crowded_count = report_small_primaries(process, view.topology(), range_bytes);
+    if let Some(view) = shared.views.current().filter(|_| ranges_count > 0) {
+        let crowded_count = report_small_primaries(process, view.topology(), bytes, ranges_count);
         unsaved.ranges = unsaved.ranges.max(crowded_count.min(ranges_count));
     }
     if let Some(before) = status.unmerged_before {

@@ -14,8 +14,8 @@ use crate::snapshots::Restored;
 pub(super) struct Restart {
     /// Until the node is admitted: it has loaded a snapshot, and was a member when it stopped.
     is_restored_member: bool,
-    /// Until then too: the mean size of a range in its snapshot.
-    range_bytes: Option<u64>,
+    /// Until then too: the bytes of its snapshot, and the number of ranges in it.
+    size: Option<(u64, u64)>,
     /// When its copies were last current, and their age then. After the stop of a whole cluster they don't age.
     pub(super) current_at: Option<(Time, u64)>,
 }
@@ -37,7 +37,7 @@ impl Control<'_> {
                     .coordinator
                     .decided()
                     .is_some_and(|saved| saved.member(self.shared.own).is_some()),
-                range_bytes: bytes.checked_div(ranges.iter().count() as u64),
+                size: Some((bytes, ranges.iter().count() as u64)).filter(|&(_, count)| count > 0),
                 // The age of a snapshot from before a crash was judged when it was loaded.
                 current_at: (occasion == Occasion::Stop).then_some((now, age_ms)),
             };
@@ -97,8 +97,8 @@ impl Control<'_> {
         {
             snapshots.keep_file(&*self.process.host);
         }
-        if let Some(bytes) = self.restart.range_bytes.take()
-            && report_small_primaries(self.process, next, bytes) > 0
+        if let Some((bytes, ranges_count)) = self.restart.size.take()
+            && report_small_primaries(self.process, next, bytes, ranges_count) > 0
         {
             snapshots.keep_file(&*self.process.host);
         }
