@@ -89,9 +89,9 @@ impl Writes {
         self.is_lost
     }
 
-    /// Called with the reply of WAIT.
-    pub(crate) fn note_reported(&mut self, replicas: usize) {
-        self.is_reported |= replicas > 0 || self.is_lost;
+    /// Called with the reply of WAIT. If that falls short of `wanted`, the next WAIT covers these writes too.
+    pub(crate) fn note_reported(&mut self, replicas: usize, wanted: usize) {
+        self.is_reported |= replicas >= wanted.max(1) || self.is_lost;
     }
 }
 
@@ -118,7 +118,7 @@ impl Client {
             note(
                 writes,
                 (spec, args),
-                self.state.is_cluster_client,
+                (self.state.is_cluster_client, is_exec),
                 view,
                 dispatcher,
             );
@@ -135,21 +135,22 @@ impl Client {
 fn note(
     writes: &mut Writes,
     (spec, args): (&'static CommandSpec, &[&[u8]]),
-    is_cluster_aware: bool,
+    (is_cluster_aware, is_queued): (bool, bool),
     view: &View,
     dispatcher: &Dispatcher<'_>,
 ) {
-    if spec.scope == Scope::AllShards {
+    let may_use_any_key =
+        spec.scope == Scope::Script && !dispatcher.scripts.uses_only_declared_keys(spec, args);
+    let first = || keys_or_empty(spec, args, view.sole_owner().is_some()).next();
+    // In a transaction, a script without keys runs at the node that has those of the other commands.
+    if spec.scope == Scope::AllShards || may_use_any_key && is_queued && first().is_none() {
         let is_meant = |range| !is_cluster_aware || view.owner(range) == Owner::Own;
         Range::all()
             .filter(|&range| is_meant(range))
             .for_each(|range| writes.note(range, view));
-    }
-    if spec.scope == Scope::Script && !dispatcher.scripts.uses_only_declared_keys(spec, args) {
-        let first = keys_or_empty(spec, args, view.sole_owner().is_some())
-            .next()
-            .map(Range::of);
-        writes.note_node(first.map_or(Owner::Own, |range| view.owner(range)), view);
+    } else if may_use_any_key {
+        let owner = first().map_or(Owner::Own, |key| view.owner(Range::of(key)));
+        writes.note_node(owner, view);
     }
     for key in spec.keys_in(args) {
         writes.note(Range::of(key), view);
@@ -222,7 +223,7 @@ mod tests {
         assert!(writes.is_lost());
         writes.note(range(5), &views[2]);
         assert!(writes.is_lost(), "what came before is not told yet");
-        writes.note_reported(0);
+        writes.note_reported(0, 1);
         assert!(writes.is_lost(), "asked again, it is told again");
         writes.note(range(7), &views[2]);
         assert!(!writes.is_lost());
@@ -235,10 +236,13 @@ mod tests {
         let views = views(&[&[5]]);
         let mut writes = Writes::new(&views[0]);
         writes.note(range(5), &views[0]);
-        writes.note_reported(0);
+        writes.note_reported(0, 1);
         writes.note(range(6), &views[0]);
         assert!(writes.ranges().contains(range(5)), "nothing was told of it");
-        writes.note_reported(1);
+        writes.note_reported(1, 2);
+        writes.note(range(7), &views[0]);
+        assert!(writes.ranges().contains(range(5)), "a replica lacks it");
+        writes.note_reported(1, 1);
         writes.follow(&views[1]);
         assert!(!writes.is_lost());
         writes.note(range(8), &views[1]);

@@ -37,6 +37,7 @@ use crate::forward::patience::LAST_CHANCE_MS;
 use crate::forward::reply_need::ReplyNeed;
 use crate::host::ConnectionId;
 use crate::request::place::Place;
+use crate::request::writes::Writes;
 use crate::request::{Client, Context, Job, Request, Stage};
 use crate::wire::form::ReplyForm;
 use crate::wire::pending::Pending;
@@ -73,6 +74,8 @@ pub(crate) struct Blocked {
     result: Option<Result<Vec<u8>, Failure>>,
     /// Set if the last attempt has found an element, but no room for its reply here.
     reply_need: Option<Box<ReplyNeed>>,
+    /// Those of its connection before this command.
+    earlier_writes: Option<Box<Writes>>,
 }
 
 struct Run {
@@ -146,6 +149,7 @@ impl Client {
             refused_at: Time(deadline).max(context.waits_since().plus_ms(FORWARD_MS_MAX)),
             result: None,
             reply_need: None,
+            earlier_writes: self.writes.clone(),
         };
         self.begin(Box::new(blocked), request.form);
         Ok(true)
@@ -396,6 +400,8 @@ impl Blocked {
         client.needs_primary = false;
         let place = place?;
         if spec.is_write() {
+            // The earlier attempts have written nothing, so a failover since then has lost nothing.
+            client.writes.clone_from(&self.earlier_writes);
             client.record_writes(request, context.dispatcher);
         }
         let Place::Node(node) = place else {

@@ -84,7 +84,9 @@ impl Job for Acknowledged {
             counted => counted?,
         };
         if let Some(writes) = &mut client.writes {
-            writes.note_reported(count);
+            let possible =
+                (context.dispatcher.view()).map_or(0, |view| view.cluster.replicas_count_min());
+            writes.note_reported(count, self.needed.min(possible));
         }
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         client.state.replicas_acknowledged = count;
