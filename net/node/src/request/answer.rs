@@ -91,6 +91,9 @@ impl Client {
                 );
                 return Ok(());
             }
+            ConnectionCommand::Job if spec.is_write() && self.state.write_id.is_some() => {
+                is_ok(Err(CommandError::Other("this command takes no WRITEID")))
+            }
             ConnectionCommand::Job => {
                 self.begin(super::jobs::begin(request, self, context)?, form);
                 return Ok(());

@@ -214,9 +214,10 @@ impl Client {
         if self.waiting.is_none() {
             (self.reads_at_once, self.aborts_count) = (false, 0);
             self.wait_number = self.wait_number.wrapping_add(1);
-            self.state
-                .write_id
-                .take_if(|_| self.state.last_command != Some(CommandId::WRITEID));
+            // An id before MULTI is for the EXEC.
+            (self.state.write_id).take_if(|_| {
+                self.state.last_command != Some(CommandId::WRITEID) && !self.transaction.is_open()
+            });
             self.transit.end_wait();
             self.end_tracked(context.output);
             self.send_news(context);
