@@ -17,7 +17,8 @@ from checks import check
 from cluster import NO_ANSWER, Cluster, slot_of
 from cluster_data import is_error, read_all, value_of
 from harness import die_with_parent, require, wait_until
-from resp import Connection
+from keeping.data import send_all
+from resp import Connection, encode
 
 WAIT_MS = 500
 LAG_POLL_SECONDS = 0.02
@@ -184,6 +185,61 @@ def counts_acknowledgements(context):
             with primary.connect() as link:
                 wait_until(lambda: link.call("SET", "k", "x") == b"OK" and primary.lag_ms() < 100,
                            10, "the lag is small again")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_script_without_keys_is_awaited_where_it_runs(context):
+    with Cluster(context, 3) as cluster:
+        asked, primary, stalled = cluster.nodes
+        holders = cluster.holders()
+        own, hidden = (next(key for key in range(9_999) if holders[slot_of(str(key))] == (primary, replica)) for replica in (asked, stalled))
+        with asked.connect() as link:
+            stalled.pause()
+            send_all(link, [("MULTI",), ("SET", own, 1), ("EVAL", "return redis.call('SET', ARGV[1], 1)", 0, hidden), ("EXEC",)])
+            count = link.call("WAIT", 1, 200)
+            stalled.resume()
+            require(count == 0, f"WAIT counts {count}")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_pop_after_a_failover_can_be_awaited(context):
+    with Cluster(context, 3, layout="whole") as cluster:
+        primary = cluster.owner_of("jobs")
+        other = next(node for node in cluster.nodes if node is not primary)
+        with other.connect(30) as worker:
+            worker.send(encode("BLMOVE", "jobs", "taken", "LEFT", "LEFT", 0))
+            time.sleep(0.2)
+            primary.kill()
+            wait_until(lambda: len(other.status()["members"]) == 2, 20, "a failover")
+            cluster.operator("rebalance")
+            other.call("RPUSH", "jobs", "job")
+            require((worker.reply(), worker.call("WAIT", 1, 10_000)) == (b"job", 1), "the pop counts as lost")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def the_replica_port_empties_nothing(context):
+    for layout in "spread", "whole":
+        with Cluster(context, 2, layout=layout) as cluster:
+            cluster.nodes[0].call("MSET", *range(200))
+            for node in cluster.nodes:
+                with Connection(node.replica_port) as link:
+                    link.ok("READONLY")
+                    for command in ("FLUSHALL",), ("FLUSHDB",), ("DELMATCH", "*"), ("EVAL", "return redis.call('FLUSHALL')", 0):
+                        require(is_error(reply := link.call(*command)), f"{layout}, {command}: {reply}")
+            require(cluster.nodes[0].call("DBSIZE") == 100, f"keys are gone in {layout}")
+
+
+@check(timeout=60, shards=(2,), only="fulmar")
+def a_write_id_covers_a_transaction(context):
+    with context.serve() as server, Cluster(context, 1, replicas=0) as cluster:
+        for port in server.port, cluster.nodes[0].port:
+            with Connection(port) as link:
+                link.call("CLUSTER", "SLOTS")
+                send_all(link, [("WRITEID", 3, 1), ("MULTI",), ("INCR", "count"), ("EXEC",)])
+                require((receipt := link.call("RECEIPT", "count", 3, 1)) == b"*1\r\n:1\r\n", f"the receipt is {receipt}")
+                link.ok("WRITEID", 3, 2)
+                require("takes no WRITEID" in link.call("DELMATCH", "*"), "DELMATCH is not refused")
+                require(link.call("INCR", "count") == 2, "the id has stayed")
 
 
 if __name__ == "__main__":

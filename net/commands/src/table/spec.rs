@@ -151,6 +151,12 @@ impl CommandSpec {
         self.is_write() && self.returns_data(args)
     }
 
+    /// Whether it may change keys of all slots, as FLUSHALL does.
+    #[inline]
+    pub fn writes_all_keys(&self) -> bool {
+        self.scope == Scope::AllShards && self.is_write() || self.id == CommandId::DELMATCH
+    }
+
     /// Whether its work may grow with a key, so that it [takes long](fulmar_shard::Outcome::TakesLong).
     pub fn may_take_long(&self) -> bool {
         let is_fast = self.flags.contains(Flags::FAST)

@@ -51,6 +51,7 @@ pub(crate) use self::long_command::{Ended, resume_long_command};
 use self::place::Place;
 pub(crate) use self::submit::RunningJob;
 use crate::admin::is_queued;
+use crate::cluster::map::endpoint::Endpoint;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::Attempt;
 use crate::wire::form::ReplyForm;
@@ -145,6 +146,9 @@ impl Client {
             if self.is_read_only() && spec.is_write() {
                 return self.attempt_read_only(request, context);
             }
+        }
+        if self.state.endpoint == Endpoint::Replica && spec.writes_all_keys() {
+            return Err(CommandError::ReadOnly.into());
         }
         self.attempt_admitted(request, context)
     }
