@@ -110,7 +110,7 @@ impl Doubts {
                 let is_missed = |all: &[Value]| all.iter().any(is_in_vain);
                 self.restarted.remove(&self.hash(name)) | reply.as_sequence().is_some_and(is_missed)
             }
-            ("hsetex", ..) => is_in_vain(reply),
+            ("hsetex" | "move", ..) => is_in_vain(reply),
             // The source's hash may still have a field, and with that its own TTL.
             ("hdel", ..) => self.has_field_ttls && after[0] == Value::Int(-2),
             ("rename" | "renamenx" | "copy", [from, _], _) => {

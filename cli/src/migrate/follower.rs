@@ -15,7 +15,7 @@ use super::loader::Loader;
 use super::pipeline::{Pipeline, error_in, is_passing};
 use super::progress::{Lag, Progress};
 use super::replica::Replica;
-use super::{Done, Failure, PATIENCE, number, scan, unix_ms};
+use super::{Done, Failure, PATIENCE, QUIET_MIN, number, scan, unix_ms};
 use crate::node::NodeError;
 
 /// Writes wait for a batch until there are so many or so long ones, or none arrives for this time.
@@ -89,7 +89,7 @@ impl<'p> Follower<'p> {
             })
         })?;
         self.loader.is_repairing = true;
-        let (mut upkeep_at, mut end) = (Instant::now(), None);
+        let (mut upkeep_at, mut heard_at, mut end) = (Instant::now(), Instant::now(), None);
         loop {
             if Instant::now() >= upkeep_at {
                 self.apply()?;
@@ -112,8 +112,13 @@ impl<'p> Follower<'p> {
                             self.progress
                                 .leave_out(key, "they were still being written, and may differ");
                         }
+                        let is_written = self.is_still_written();
+                        self.progress.is_still_written.fetch_or(is_written, Relaxed);
                         return Ok(());
                     }
+                }
+                if source_offset.is_none_or(|offset| offset <= self.replica.offset) {
+                    heard_at = Instant::now();
                 }
             }
             while let Some(copy) = self
@@ -130,11 +135,36 @@ impl<'p> Follower<'p> {
             match self.replica.next_command(wait) {
                 Ok(Some(command)) => {
                     self.take(&command.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+                    heard_at = Instant::now();
                 }
-                Ok(None) => self.apply()?,
-                Err(_) => self.reconnect()?,
+                Ok(None) if heard_at.elapsed() < PATIENCE || !self.batch.is_empty() => {
+                    self.apply()?
+                }
+                // The source is ahead and sends nothing: a connection can also die without an error.
+                Ok(None) | Err(_) => {
+                    self.reconnect()?;
+                    heard_at = Instant::now();
+                }
             }
         }
+    }
+
+    /// Whether clients write after the end. Deletions may be the source's own, for expiry or eviction.
+    fn is_still_written(&mut self) -> bool {
+        let started = Instant::now();
+        while started.elapsed() < QUIET_MIN
+            && let Ok(command) = self.replica.next_command(UPKEEP_GAP)
+        {
+            let args: Vec<&[u8]> = command.iter().flatten().map(Vec::as_slice).collect();
+            if !args.is_empty()
+                && lookup(&args).is_ok_and(|spec| {
+                    spec.is_write() && !matches!(spec.name, "del" | "unlink" | "hdel")
+                })
+            {
+                return true;
+            }
+        }
+        false
     }
 
     fn reconnect(&mut self) -> Done {
@@ -278,6 +308,9 @@ impl<'p> Follower<'p> {
             (Some(text), "swapdb" | "flushdb" | "flushall", _) => {
                 return Err(self.loader.target.node.refused(text).into());
             }
+            // Each primary of a cluster sends the library.
+            (Some(error), "function|load", _)
+                if self.is_cluster && error.contains("already exists") => {}
             (Some(error), ..) => self.progress.leave_out(args[0], &error),
             (None, "flushdb" | "flushall", _) => self
                 .doubts
@@ -293,9 +326,12 @@ impl<'p> Follower<'p> {
 
     /// For a command that the target can't execute.
     fn doubt_keys_of(&mut self, args: &[&[u8]]) -> Done {
-        let reply = self
-            .source()?
-            .call(&[&[&b"COMMAND"[..], b"GETKEYS"], args].concat(), is_passing)?;
+        let question = [&[&b"COMMAND"[..], b"GETKEYS"], args].concat();
+        let reply = self.source()?.call(&question, is_passing).or_else(|_| {
+            // That connection may have been closed since its last use.
+            self.source = None;
+            self.source()?.call(&question, is_passing)
+        })?;
         match reply {
             Value::Array(keys) => {
                 let keys = keys

@@ -70,7 +70,7 @@ impl Import {
         if import.follow && scan::count(&mut Pipeline::to_all_keys(import.target.connect()?)?)? > 0
         {
             errln!(
-                "fulmar: the target is not empty; its keys stay unless the source has or writes them"
+                "fulmar: the target is not empty; its keys stay unless the source has them, names them in a write, or flushes or swaps their database"
             );
         }
         let ending = if !import.file.is_empty() {
@@ -98,6 +98,12 @@ impl Import {
         match progress.report("imported", ending)? {
             Ending::Interrupted => Ok(Ending::Interrupted),
             _ if losses.report(&mut import.target.connect()?) => Ok(Ending::Unwell),
+            _ if progress.is_still_written.load(Relaxed) => {
+                errln!(
+                    "fulmar: clients are still writing to the source, and the target lacks their last writes"
+                );
+                Ok(Ending::Unwell)
+            }
             ending => Ok(ending),
         }
     }

@@ -143,6 +143,11 @@ impl Source {
             let value = match line.split(' ').collect::<Vec<_>>()[..] {
                 ["VA", length, ..] => Some(self.value(length)?),
                 ["EN"] => None,
+                // Such as a long key that needs base64.
+                ["CLIENT_ERROR", ..] if key.iter().any(|&byte| byte <= b' ') => {
+                    progress.leave_out(&key, "memcached can't be asked for such keys");
+                    continue;
+                }
                 _ => return Err(self.refusal(line)),
             };
             if let (Some(_), Some(version)) = (flag('W'), flag('c')) {

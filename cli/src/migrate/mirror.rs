@@ -16,7 +16,7 @@ use super::pipeline::{Pipeline, is_passing_or_unknown};
 use super::progress::{Lag, Progress};
 use super::scan::{self, KEYS_PER_STEP, LARGE_BYTES};
 use super::tracking::{POLL_GAP, Tracking};
-use super::{Done, Failure, PATIENCE, unix_ms};
+use super::{Done, Failure, PATIENCE, QUIET_MIN, unix_ms};
 use crate::node::NodeError;
 
 /// Large keys are copied again only at this interval.
@@ -28,8 +28,6 @@ const MOVES_MAX: u16 = fulmar_cluster::RANGES_COUNT;
 /// How long, and how often, it looks for a cluster's new primaries.
 const FAILOVER_MAX: Duration = Duration::from_secs(60);
 const FAILOVER_GAP: Duration = Duration::from_millis(500);
-/// The writes count as stopped if none comes for this long.
-const QUIET_MIN: Duration = Duration::from_millis(500);
 /// A copy's deadline may differ by so much, from delays and clocks.
 const DEADLINE_SLACK_MS: u64 = 1_000;
 

@@ -57,6 +57,8 @@ use crate::node::info_field;
 
 /// How long an import tries to reach a lost source, and to settle all doubts at the end.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// The writes to a source count as stopped if there is none for so long.
+const QUIET_MIN: Duration = Duration::from_millis(500);
 
 /// An export writes its file there.
 static IS_STDOUT_TAKEN: AtomicBool = AtomicBool::new(false);

@@ -15,8 +15,8 @@ pub(super) struct Sources {
     pub(super) is_cluster: bool,
     /// Any node of Fulmar serves all keys, so only one is read.
     pub(super) is_fulmar: bool,
-    /// It is a replica that has lost its primary.
-    is_stale: bool,
+    /// For a replica: whether it is connected to its primary.
+    is_linked: Option<bool>,
 }
 
 impl Sources {
@@ -36,12 +36,12 @@ impl Sources {
         } else {
             [(0, 0, first.node.address().to_owned())].into()
         };
-        let is_stale = !is_cluster && info_field(&info, "master_link_status") == Some("down");
+        let link = info_field(&info, "master_link_status").filter(|_| !is_cluster);
         Ok(Self {
             owners,
             is_cluster,
             is_fulmar,
-            is_stale,
+            is_linked: link.map(|status| status != "down"),
         })
     }
 
@@ -54,9 +54,11 @@ impl Sources {
 
     /// Checks that those from which an import began still have all keys and, if it `follows`, all writes.
     pub(super) fn confirm(&self, earlier: &Self, follows: bool) -> Done {
+        let is_detached =
+            !self.is_fulmar && earlier.is_linked.is_some() && self.is_linked.is_none();
         if self.owners != earlier.owners {
             Err(Failure::Other(RESHARDED.to_owned()))
-        } else if self.is_stale && follows {
+        } else if (self.is_linked == Some(false) || is_detached) && follows {
             Err(Failure::Other(
                 "the source is a replica that has lost its primary, so writes may be missing"
                     .to_owned(),

@@ -3,6 +3,7 @@
 import gzip
 import os
 import pathlib
+import signal
 import socketserver
 import subprocess
 import tempfile
@@ -16,6 +17,7 @@ from harness import free_port, require, wait_until
 from keeping.data import fill, require_same, send_all, state
 from keeping.migration import ONCE, following, is_following, peer, referees, switch, tool
 from keeping.nodes import start_with_snapshots
+from redis_py import equal
 from resp import Connection, encode
 
 
@@ -227,3 +229,18 @@ def a_busy_memcached_is_asked_again(context):
 def an_empty_acl_file_gets_a_warning(context):
     with tempfile.NamedTemporaryFile() as file, context.serve(aclfile=file.name) as server:
         require("is empty" in server.log_tail(), server.log_tail())
+
+
+@check(timeout=60, **ONCE)
+def a_switch_during_writes_is_no_success(context):
+    for flags in (), ("--scan",):
+        with peer(context.referee, tempfile.mkdtemp()) as source, context.serve() as target, Connection(target.port) as link:
+            send_all(link, [("SELECT", 1), ("SET", "moved", "own"), ("SELECT", 0)])
+            source.link.ok("SET", "moved", 1)
+            follower = following(context, source.port, target.port, *flags)
+            wait_until(lambda follower=follower: is_following(follower), 15, "it follows")
+            source.link.ok("MOVE", "moved", 1)
+            follower.signal(signal.SIGINT)
+            wait_until(lambda follower=follower: source.link.ok("INCR", "count") and not follower.is_alive(), 30, "it ends", 0.02)
+            equal((follower.wait(1), link.ok("EXISTS", "moved")), (1, 0), f"{flags}: the exit code, and the moved key")
+            require("still writing" in follower.output("stderr"), follower.log_tail())
