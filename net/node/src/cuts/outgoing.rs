@@ -20,7 +20,7 @@ use fulmar_shard::{Account, Budget, Charge, Labels, Now, Placement, Shard, Shard
 use smallvec::SmallVec;
 
 use crate::link::links::{Links, Remote};
-use crate::link::replicate::{Broken, encode_batch};
+use crate::link::replicate::{Broken, encode_batch, waiting_bytes_max};
 use crate::locks::lock;
 use crate::shards::token::Tokens;
 
@@ -38,6 +38,7 @@ const REST_MS: u64 = 2;
 const HURRIED_MS: u64 = 1_000;
 
 pub(crate) struct OutgoingCuts {
+    budget: Arc<Budget>,
     number: Number,
     /// The shards that have yet to close that cut.
     open_count: AtomicUsize,
@@ -123,6 +124,7 @@ impl OutgoingCuts {
             }),
         };
         Self {
+            budget: Arc::clone(budget),
             number: Number::default(),
             open_count: AtomicUsize::new(0),
             is_wanted: AtomicBool::new(false),
@@ -422,7 +424,8 @@ impl CutLeader {
             let link = Remote::Node(node).link_for(Purpose::Replicate);
             let is_open = links.want(link, now);
             match is_open
-                && links.writer(link, now).is_some()
+                && (links.writer(link, now))
+                    .is_some_and(|out| out.len() < waiting_bytes_max(&cuts.budget))
                 && !flows().any(|one| one.is_congested)
             {
                 true => included.push(node),

@@ -8,7 +8,7 @@ use fulmar_cluster::replication::{
 use fulmar_cluster::replication::{Coverage, Entry, Verdict, decode_entry};
 use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::node::{Encoder, PayloadEncoder, Purpose};
-use fulmar_shard::{Now, Shard, ShardStore};
+use fulmar_shard::{Budget, Now, Shard, ShardStore};
 
 use super::links::LINK_BYTES_MAX;
 use super::links::{Links, Remote};
@@ -45,6 +45,15 @@ pub(crate) struct Remaining {
     pub(crate) sync_at: Option<Time>,
 }
 
+/// A link with this many waiting bytes gets no more batches.
+pub(crate) fn waiting_bytes_max(budget: &Budget) -> usize {
+    // No item would make room for a long buffer, so the writes wait in their logs.
+    match budget.is_node_full() {
+        true => BATCH_BYTES_MAX,
+        false => LINK_BYTES_MAX,
+    }
+}
+
 /// Writes all messages of `shard` to `links`.
 pub(crate) fn replicate(
     shard: &mut Shard,
@@ -52,16 +61,10 @@ pub(crate) fn replicate(
     broken: &mut Broken,
     now: Now,
 ) -> Remaining {
-    // No item would make room for a long buffer, so the writes wait in their logs.
-    let bytes_max = if shard
+    let bytes_max = shard
         .budget
-        .as_ref()
-        .is_some_and(|budget| budget.is_node_full())
-    {
-        BATCH_BYTES_MAX
-    } else {
-        LINK_BYTES_MAX
-    };
+        .as_deref()
+        .map_or(LINK_BYTES_MAX, waiting_bytes_max);
     let has_own_merges = shard.replication().is_some_and(Replication::has_merges)
         && shard.poll_merges(now, &mut |header, message| {
             send_merge((header, message), (links, bytes_max), now.cluster_time())
