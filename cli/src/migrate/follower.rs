@@ -138,7 +138,7 @@ impl<'p> Follower<'p> {
                     heard_at = Instant::now();
                 }
                 Ok(None) if heard_at.elapsed() < PATIENCE || !self.batch.is_empty() => {
-                    self.apply()?
+                    self.apply()?;
                 }
                 // The source is ahead and sends nothing: a connection can also die without an error.
                 Ok(None) | Err(_) => {
