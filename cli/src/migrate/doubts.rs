@@ -71,13 +71,18 @@ impl Doubts {
         };
     }
 
+    /// Whether the source has this key, and it can't have expired by this time.
+    pub(super) fn is_live(&self, name: &Name, unix_ms: i64) -> bool {
+        (self.deadlines.get(&self.hash(name))).is_some_and(|&deadline| deadline > unix_ms + SKEW_MS)
+    }
+
     /// Whether a write that has been applied by now has found this key as it was at the source.
     fn was_right(&self, name: &Name, was_there: bool, unix_ms: i64) -> bool {
-        let is_same = |&deadline: &i64| was_there && deadline > unix_ms + SKEW_MS;
-        self.deadlines
-            .get(&self.hash(name))
-            .map_or(!was_there, is_same)
-            && !self.doubtful.contains(name)
+        let is_same = match was_there {
+            true => self.is_live(name, unix_ms),
+            false => !self.deadlines.contains_key(&self.hash(name)),
+        };
+        is_same && !self.doubtful.contains(name)
     }
 
     /// The source has this key, or not.

@@ -149,18 +149,28 @@ impl<'p> Follower<'p> {
         }
     }
 
-    /// Whether clients write after the end. Deletions may be the source's own, for expiry or eviction.
+    /// Whether clients write after the end. The source itself deletes the keys and fields that expire.
     fn is_still_written(&mut self) -> bool {
         let started = Instant::now();
         while started.elapsed() < QUIET_MIN
             && let Ok(command) = self.replica.next_command(UPKEEP_GAP)
         {
-            let args: Vec<&[u8]> = command.iter().flatten().map(Vec::as_slice).collect();
-            if !args.is_empty()
-                && lookup(&args).is_ok_and(|spec| {
-                    spec.is_write() && !matches!(spec.name, "del" | "unlink" | "hdel")
-                })
-            {
+            let Some(command) = command else { continue };
+            let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+            let Ok(spec) = lookup(&args) else { continue };
+            let is_by_client = match spec.name {
+                "select" => {
+                    self.database = number(args[1]).unwrap_or(self.database);
+                    false
+                }
+                "hdel" => !self.doubts.has_field_ttls,
+                "del" | "unlink" => (spec.keys_in(&args)).any(|key| {
+                    self.doubts
+                        .is_live(&(self.database, key.to_vec()), unix_ms())
+                }),
+                _ => spec.is_write(),
+            };
+            if is_by_client {
                 return true;
             }
         }
@@ -308,9 +318,10 @@ impl<'p> Follower<'p> {
             (Some(text), "swapdb" | "flushdb" | "flushall", _) => {
                 return Err(self.loader.target.node.refused(text).into());
             }
-            // Each primary of a cluster sends the library.
-            (Some(error), "function|load", _)
-                if self.is_cluster && error.contains("already exists") => {}
+            // Each primary of a cluster sends the same change of the libraries.
+            (Some(error), "function|load" | "function|restore" | "function|delete", _)
+                if self.is_cluster
+                    && (error.contains("already exists") || error.contains("not found")) => {}
             (Some(error), ..) => self.progress.leave_out(args[0], &error),
             (None, "flushdb" | "flushall", _) => self
                 .doubts

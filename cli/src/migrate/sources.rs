@@ -60,7 +60,7 @@ impl Sources {
             Err(Failure::Other(RESHARDED.to_owned()))
         } else if (self.is_linked == Some(false) || is_detached) && follows {
             Err(Failure::Other(
-                "the source is a replica that has lost its primary, so writes may be missing"
+                "the source is a replica that has lost its primary or was promoted, so writes may be missing"
                     .to_owned(),
             ))
         } else {

@@ -1,6 +1,7 @@
 """Import takes what operators have, and copies all of it or fails."""
 
 import gzip
+import itertools
 import os
 import pathlib
 import signal
@@ -244,3 +245,22 @@ def a_switch_during_writes_is_no_success(context):
             wait_until(lambda follower=follower: source.link.ok("INCR", "count") and not follower.is_alive(), 30, "it ends", 0.02)
             equal((follower.wait(1), link.ok("EXISTS", "moved")), (1, 0), f"{flags}: the exit code, and the moved key")
             require("still writing" in follower.output("stderr"), follower.log_tail())
+
+
+@check(timeout=60, **ONCE)
+def deletions_by_clients_are_told_from_expiry(context):
+    for flags, deletes in itertools.product(((), ("--scan",)), (False, True)):
+        with context.serve_newer_referee() as source, Connection(source.port) as link, context.serve() as target:
+            link.ok("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+            for number in range(100):
+                ms = 500 + 50 * number
+                send_all(link, [("HSET", "hash", number, 1), ("HPEXPIRE", "hash", ms, "FIELDS", 1, number), ("SET", f"brief:{number}", 1, "PX", ms)])
+            send_all(link, [("SET", number, 1) for number in range(2_000)])
+            follower = following(context, source.port, target.port, *flags)
+            wait_until(lambda follower=follower: is_following(follower), 15, "it follows")
+            follower.signal(signal.SIGINT)
+            for number in range(2_000 if deletes else 0):
+                if follower.is_alive():
+                    link.ok("DEL", number)
+                    time.sleep(0.02)
+            equal(follower.wait(30), int(deletes), f"{flags}: {follower.log_tail()}")

@@ -43,7 +43,10 @@ pub fn is_string(payload: &[u8]) -> bool {
 
 /// The same for a hash with fields that expire.
 pub fn is_timed_hash(payload: &[u8]) -> bool {
-    payload.first() == Some(&TIMED_HASH)
+    matches!(
+        payload.first(),
+        Some(EARLY_TIMED_HASH..=TIMED_HASH_LISTPACK)
+    )
 }
 
 fn emit<E>(mut payload: Vec<u8>, rest: &[u8], take: Take<'_, E>) -> Result<(), E> {
