@@ -300,6 +300,7 @@ mod tests {
             ("user default off nopass", None),
             ("user default on nopass >secret ~* +@all", None),
             ("user default on nopass -@all +ping", None),
+            ("user default on nopass +@all off", None),
             ("aclfile users.acl", None),
             ("user default on nopass ~* +@all", Some(true)),
             ("user other on >secret", Some(true)),

@@ -57,7 +57,10 @@ pub(super) fn translate(lines: &[(String, &str)]) -> Option<Translation> {
 /// Whether a user with these rules needs no password, and may run all commands.
 fn allows_anyone(rules: &[String]) -> bool {
     let has = |rule| rules.iter().any(|one| one == rule);
-    let restricts = rules.iter().any(|rule| rule.starts_with(['>', '#', '-']));
+    let restricts = rules.iter().any(|rule| rule.starts_with(['>', '#', '-']))
+        || ["off", "reset", "resetpass", "nocommands"]
+            .into_iter()
+            .any(has);
     has("on") && has("nopass") && (has("+@all") || has("allcommands")) && !restricts
 }
 
