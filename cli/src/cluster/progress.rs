@@ -146,7 +146,10 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
 /// Why a smaller member that has taken over can't have all its keys. `info` is that of the drained node.
 fn shortage(drained: &status::Member, info: &str, after: &Status) -> Option<String> {
     let number = |name| info_field(info, name)?.parse::<u64>().ok();
-    let on_flash = number("flash_used_bytes").unwrap_or(0);
+    // A node that names its memory does not count its flash as room, and then neither do the others.
+    let on_flash = number("flash_used_bytes")
+        .filter(|_| drained.memory_mib.is_none())
+        .unwrap_or(0);
     let bytes = number("used_memory_dataset")? + on_flash;
     let range_bytes = bytes / drained.copies_count().max(1);
     after.members.iter().find_map(|member| {
