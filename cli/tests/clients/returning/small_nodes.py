@@ -246,11 +246,15 @@ def a_node_that_is_stopped_as_it_steps_down_reports_unmerged_keys(context):
         large, small, _ = cluster.nodes
         large.flags["max_value_size"] = "16KiB"
         keys = fail_over_to_small_node(cluster)
-        write(small, [("DEL", *keys[:1_000]), ("SET", "too long", os.urandom(20_000))])
+        # In many ranges, since the large node gets some ranges as a replica, which takes values of any length.
+        too_long = [f"too long:{number}" for number in range(50)]
+        write(small, [("DEL", *keys[:1_000]), *(("SET", key, os.urandom(20_000)) for key in too_long)])
         large.start()
         wait_until(lambda: small.log_lines("leaves its ranges"), 30, "it steps down", 0.01)
         small.signal(signal.SIGTERM)
-        equal([small.server.wait(60), large.call("EXISTS", "too long", timeout=30)], [4, 0], "the exit code, and the key")
+        equal(small.server.wait(60), 4, "the exit code")
+        missing_count = len(too_long) - large.call("EXISTS", *too_long, timeout=30)
+        require(missing_count and small.log_lines(f"and {missing_count} writes to other ranges"), f"{missing_count} missing keys are not reported")
 
 
 def fill_up(node, prefix):
