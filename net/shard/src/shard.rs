@@ -397,6 +397,7 @@ impl Shard {
             .for_each(|replica| replica.absent_keys.tick(now.time));
         self.receipts.expire(now.cluster_time());
         self.charge_receipts();
+        self.consumers.waiters.charge(self.budget.as_ref());
         self.charge_merges();
         self.pass_turns(now);
         self.consumers.intents.tick();

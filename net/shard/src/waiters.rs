@@ -19,7 +19,7 @@ use fulmar_engine::{Cache, CollectionType, Database, Key, Time};
 use hashbrown::HashTable;
 
 use crate::change::Consumer;
-use crate::{Cause, Change, KeyEvent};
+use crate::{Account, Budget, Cause, Change, Charge, KeyEvent};
 
 /// How long a waiter that was woken keeps its turn.
 const TURN_MS: u64 = 100;
@@ -28,6 +28,8 @@ const LAPSE_MS: u64 = 1_000;
 /// Waiters that are gone are removed after this time, or when they may be half of all. A group learns then that its stream has expired.
 const SWEEP_MS: u64 = 1_000;
 const SWEEP_COUNT_MIN: usize = 1_024;
+/// Queues are counted in groups of so many, to spare the budget most updates.
+const CHARGED_COUNT: usize = 128;
 
 /// A command that waits for elements.
 pub struct Waiter {
@@ -41,6 +43,9 @@ pub struct Waiter {
 }
 
 impl Waiter {
+    /// The memory of the queue for one key.
+    pub const QUEUE_BYTES: usize = 500;
+
     /// Any thread may call `ring`, to have the command executed again.
     pub fn new(number: u64, ring: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self {
@@ -292,6 +297,8 @@ pub(crate) struct Waiters {
     joined_count: usize,
     /// The places that the last sweep has left, and its time.
     swept: (usize, u64),
+    /// For the queues, which their waiters share. Each waiter's connection counts its places.
+    charge: Option<Charge>,
 }
 
 impl Waiters {
@@ -394,6 +401,15 @@ impl Waiters {
         queue.places.insert(waiter.number, place);
         waiter.end_turn();
         self.joined_count += 1;
+    }
+
+    pub(crate) fn charge(&mut self, budget: Option<&Arc<Budget>>) {
+        let bytes = self.queues.len() / CHARGED_COUNT * CHARGED_COUNT * Waiter::QUEUE_BYTES;
+        if bytes != self.charge.as_ref().map_or(0, Charge::bytes) {
+            (self.charge)
+                .get_or_insert_with(|| Charge::new(Account::Connections, budget))
+                .set(bytes);
+        }
     }
 
     pub(crate) fn leave(&mut self, waiter: &Waiter, key: &Key<'_>, now: Time) {

@@ -211,3 +211,17 @@ def a_union_of_many_similar_sets_needs_little_memory(context):
             require(link.call(*command) == referee.ok(*command), f"{command[0]} differs")
         equal(sorted(link.ok("SUNION", *days)), sorted(referee.ok("SUNION", *days)), "SUNION")
         equal(link.ok("DBSIZE"), len(days) + 1, "keys")
+
+
+@check(timeout=60, **ONCE)
+def the_queue_of_a_key_is_counted_once(context):
+    used = []
+    for is_shared in True, False:
+        with context.serve() as server, Connection(server.port) as link, contextlib.ExitStack() as stack:
+            for worker in range(100):
+                keys = (f"{0 if is_shared else worker}:{number}" for number in range(100))
+                stack.enter_context(Connection(server.port)).send(encode("BLPOP", *keys, 0))
+            wait_until(lambda link=link: b"blocked_clients:100" in link.ok("INFO", "clients"), 10, "all wait")
+            time.sleep(0.3)
+            used.append(int(link.ok("INFO", "memory").split(b"used_memory:")[1].split()[0]))
+    require(4_000_000 < used[1] - used[0] < 6_000_000, f"100 shared queues, and 10,000 others: {used}")

@@ -90,6 +90,7 @@ impl Keyspace<'_> {
         for key in keys {
             let (shard, key) = self.shards.locate(key);
             shard.consumers.waiters.join(&waiter, &key, interest, due);
+            shard.consumers.waiters.charge(shard.budget.as_ref());
             shard.consumers.refresh();
         }
         // Those before it may not know yet of elements that a failover has brought.

@@ -48,12 +48,6 @@ const AWAIT_MS_MAX: u64 = 10_000;
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 /// What a key takes in its shard's queues, beside its bytes.
 const PLACE_BYTES: usize = 400;
-/// What a queue takes. Clients mostly share that of their first key.
-const QUEUE_BYTES: usize = 500;
-
-fn places_bytes(keys_count: usize) -> usize {
-    keys_count * (PLACE_BYTES + QUEUE_BYTES) - QUEUE_BYTES
-}
 
 pub(crate) struct Blocked {
     spec: &'static CommandSpec,
@@ -128,7 +122,7 @@ impl Client {
         // Even its first attempt may have to wait, for a shard or another node.
         let budget = &context.dispatcher.process().budget;
         if !(context.dispatcher.memory.can_keep_command()
-            && budget.fits_blocked(places_bytes(blocking.keys.len())))
+            && budget.fits_blocked(blocking.keys.len() * (PLACE_BYTES + Waiter::QUEUE_BYTES)))
             && !args[blocking.keys.clone()]
                 .iter()
                 .any(|key| exists(key, self.state.database, context) == Some(true))
@@ -268,7 +262,7 @@ impl Job for Blocked {
     }
 
     fn heap_bytes(&self) -> usize {
-        size_of::<Self>() + 2 * self.args.heap_bytes() + places_bytes(self.blocking.keys.len())
+        size_of::<Self>() + 2 * self.args.heap_bytes() + self.blocking.keys.len() * PLACE_BYTES
     }
 
     fn stage(&self) -> Stage {
