@@ -279,3 +279,8 @@ pub(crate) fn info_field<'i>(info: &'i str, name: &str) -> Option<&'i str> {
     info.lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
+
+/// The same for a field that is a number.
+pub(crate) fn info_number(info: &str, name: &str) -> Option<u64> {
+    info_field(info, name)?.parse().ok()
+}

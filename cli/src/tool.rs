@@ -39,8 +39,8 @@ impl Target {
             match Node::connect(address, &self.login) {
                 Ok(node) if self.node.len() == 1 => return Ok(node),
                 // A stalled node still accepts connections.
-                Ok(mut node) => match node.ping() {
-                    Ok(()) | Err(NodeError::Refused { .. }) => return Ok(node),
+                Ok(mut node) => match node.require_answer() {
+                    Ok(()) => return Ok(node),
                     Err(error) => failure = Some(error),
                 },
                 Err(error) => failure = Some(error),

@@ -5,11 +5,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use fulmar_cluster::Layout;
-use redis::{FromRedisValue, Value};
 
 use super::progress;
 use super::status::{Member, Status};
-use crate::node::{Node, NodeError, REPLY_MAX, info_field};
+use crate::node::{Node, NodeError, REPLY_MAX, info_number};
 use crate::size::Size;
 use crate::tool::Ending;
 
@@ -29,10 +28,7 @@ pub(super) fn run(mut node: Node, layout: Layout, waits: bool) -> Result<Ending,
         errln!("fulmar: {reason}");
         return Ok(Ending::Unwell);
     }
-    let (started, is_new) = (
-        Instant::now(),
-        status.layout.as_deref() != Some(layout.name()),
-    );
+    let started = Instant::now();
     while node.status()?.layout.as_deref() != Some(layout.name()) {
         if started.elapsed() > DECISION_MAX {
             errln!(
@@ -45,7 +41,7 @@ pub(super) fn run(mut node: Node, layout: Layout, waits: bool) -> Result<Ending,
     }
     outln!("the layout is {layout}");
     // Only a new layout ends a pause.
-    let is_paused = status.moves.paused && !is_new;
+    let is_paused = status.moves.paused && status.layout.as_deref() == Some(layout.name());
     if is_paused && status.moves.to_fill + status.moves.to_hand_over > 0 {
         errln!("fulmar: the moves are paused; resume them with `fulmar cluster rebalance`");
         Ok(Ending::Unwell)
@@ -85,7 +81,7 @@ fn why_too_large(node: &Node, status: &Status) -> Result<Option<String>, NodeErr
     for member in status.members.iter().filter(|one| !one.is_vote_only()) {
         let mut node = node.another(&member.address())?;
         let info: String = node.query(&["INFO", "memory"], REPLY_MAX)?;
-        let number = |name| info_field(&info, name)?.parse::<u64>().ok();
+        let number = |name| info_number(&info, name);
         let [Some(used), Some(connections), Some(limit)] =
             ["used_memory", "used_memory_connections", "maxmemory"].map(number)
         else {
@@ -97,16 +93,18 @@ fn why_too_large(node: &Node, status: &Status) -> Result<Option<String>, NodeErr
             limit / 100 * ITEMS_PERCENT,
         );
         // The user may lack the right to list them.
-        let listed: Vec<HashMap<String, Value>> = node
+        let listed: Vec<HashMap<String, String>> = node
             .query(&["SHARE", "LIST"], REPLY_MAX)
             .unwrap_or_default();
         for share in listed {
-            let text = |name| String::from_redis_value_ref(share.get(name)?).ok();
-            let number = |name| text(name)?.parse::<u64>().ok();
+            let number = |name| share.get(name)?.parse::<u64>().ok();
             if let (Some(name), Some(bytes), Some(max)) =
-                (text("name"), number("bytes"), number("max_bytes"))
+                (share.get("name"), number("bytes"), number("max_bytes"))
             {
-                shares.entry(name).or_default().add(member, bytes, max);
+                shares
+                    .entry(name.clone())
+                    .or_default()
+                    .add(member, bytes, max);
             }
         }
     }

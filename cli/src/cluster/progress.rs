@@ -8,7 +8,7 @@ use fulmar_cluster::coordinator::timing::{EXTRA_TIMEOUT_MS_MAX, OPERATOR_REQUEST
 use super::status::{self, Status};
 use super::stop;
 use crate::line::Line;
-use crate::node::{Node, NodeError, PONG_MAX, info_field};
+use crate::node::{Node, NodeError, PONG_MAX, info_number};
 use crate::tool::Ending;
 
 /// The wait ends when the node has not answered for this long, and has neither handed over a range nor stopped.
@@ -145,12 +145,11 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
 
 /// Why a smaller member that has taken over can't have all its keys. `info` is that of the drained node.
 fn shortage(drained: &status::Member, info: &str, after: &Status) -> Option<String> {
-    let number = |name| info_field(info, name)?.parse::<u64>().ok();
     // A node that names its memory does not count its flash as room, and then neither do the others.
-    let on_flash = number("flash_used_bytes")
+    let on_flash = info_number(info, "flash_used_bytes")
         .filter(|_| drained.memory_mib.is_none())
         .unwrap_or(0);
-    let bytes = number("used_memory_dataset")? + on_flash;
+    let bytes = info_number(info, "used_memory_dataset")? + on_flash;
     let range_bytes = bytes / drained.copies_count().max(1);
     after.members.iter().find_map(|member| {
         let is_smaller = |mib: &u32| on_flash > 0 || Some(*mib) < drained.memory_mib;
@@ -171,8 +170,7 @@ fn statuses(node: &Node, addresses: &[String]) -> impl Iterator<Item = Status> {
     addresses.iter().filter_map(|address| {
         let mut other = node.another(address).ok()?;
         // A ping gives up on a stalled node much sooner.
-        let answers = matches!(other.ping(), Ok(()) | Err(NodeError::Refused { .. }));
-        answers.then(|| other.status().ok())?
+        other.require_answer().and_then(|()| other.status()).ok()
     })
 }
 

@@ -16,6 +16,14 @@ impl Node {
         }
     }
 
+    /// Fails if the node is gone or stalled. One that refuses this user's PING has answered.
+    pub(crate) fn require_answer(&mut self) -> Result<(), NodeError> {
+        match self.ping() {
+            Err(NodeError::Refused { .. }) => Ok(()),
+            answer => answer,
+        }
+    }
+
     /// Stops the node. The end of the connection is its reply.
     pub(super) fn shut_down(&mut self) -> Result<(), NodeError> {
         match self.query(&["SHUTDOWN", "FORCE"], REPLY_MAX) {

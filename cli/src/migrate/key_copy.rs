@@ -4,9 +4,10 @@
 use fulmar_commands::rdb::Entry;
 use redis::FromRedisValue;
 
+use super::Done;
 use super::doubts::Name;
 use super::pipeline::{Pipeline, error_in};
-use super::{Done, info_field};
+use crate::node::info_number;
 
 pub(super) struct KeyCopy {
     pub(super) offset: u64,
@@ -17,7 +18,7 @@ pub(super) struct KeyCopy {
 
 /// From the reply to INFO.
 pub(super) fn offset_in(info: &str) -> Option<u64> {
-    info_field(info, "master_repl_offset")?.parse().ok()
+    info_number(info, "master_repl_offset")
 }
 
 impl KeyCopy {
