@@ -257,6 +257,19 @@ def users_are_saved_once_the_disk_works_again(context):
         wait_until(lambda: os.path.isfile(f"{node.directory}/users.records"), 10, "they are saved")
 
 
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_change_is_saved_before_its_reply(context):
+    with Cluster(context, 1, start=False) as cluster:
+        node, = cluster.nodes
+        node.wrapper = ["strace", "-D", "-f", "-o", "/dev/null", "--seccomp-bpf", "-P", f"{node.directory}/users.records.new",
+                        "-e", "trace=fsync", "-e", "inject=fsync:delay_enter=500000"]
+        cluster.start()
+        node.call("ACL", "SETUSER", "ann", "on")
+        node.kill()
+        cluster.start()
+        equal(node.call("ACL", "USERS"), [b"ann", b"default"], "the users after a crash")
+
+
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def file_of_a_node(context):
     """Edits to a node's ACL file while it is down take effect; unedited users stay as the cluster has them."""

@@ -25,6 +25,8 @@ pub(crate) enum Event {
     Lock,
     /// Its strings on flash, until they have come or count as lost. Or [room](super::room) for its write.
     Disk,
+    /// The end of a small file's write, for some seconds.
+    File,
     /// Other nodes that have copies of its keys, for at most `--hot-copy-ms`.
     Holders,
     /// Nothing: it takes long, so it must be attempted where it can be suspended.

@@ -29,7 +29,8 @@ pub(crate) enum Wake {
     Acks,
     /// A blocked client has come for its element.
     Keys,
-    /// A read from flash that somebody else has asked for may have ended, or a write may have got its room or its leases back.
+    /// A read from flash that somebody else has asked for may have ended, a write may have got its room or its leases back,
+    /// or a small file may be saved.
     Disk,
     /// A batch has come back from another core.
     Batch,

@@ -8,6 +8,7 @@
 //! ```
 
 mod backend;
+mod background_file;
 pub(crate) mod clock;
 mod disk;
 mod flash;
@@ -21,6 +22,7 @@ use std::path::Path;
 use std::time::Duration;
 
 pub use self::backend::{Backend, BufferId, Completion, TIMERS, failure, timer_index};
+pub(crate) use self::background_file::BackgroundFile;
 pub use self::disk::{Disk, Written};
 pub use self::flash::{DiskIo, FlashFiles};
 pub use self::operation::{ConnectionId, Operation, UserData};

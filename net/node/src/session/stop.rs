@@ -47,7 +47,7 @@ pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
         Event::Batch => dispatcher.wait(Wake::Batch, id),
         Event::Key => dispatcher.wait(Wake::Keys, id),
         Event::Disk => dispatcher.wait_for_disk(id),
-        Event::Holders => dispatcher.wait(Wake::Disk, id),
+        Event::File | Event::Holders => dispatcher.wait(Wake::Disk, id),
         Event::Tick => dispatcher.wait(Wake::Tick, id),
         Event::Replicas => dispatcher.wait_for_replicas(id),
         Event::Shard | Event::Lock | Event::Reply | Event::Element | Event::Rate => {}

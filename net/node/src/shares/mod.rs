@@ -20,18 +20,17 @@ use fulmar_cluster::NodeId;
 use fulmar_engine::Eviction;
 use fulmar_engine::limits::SHARES_MAX;
 
-use self::file::RecordsFile;
 pub(crate) use self::limits::{Conditions, Limits};
 pub(crate) use self::records::{Records, Stamp};
 use crate::config::Config;
 use crate::config::share_rule::ShareRule;
-use crate::host::Host;
+use crate::host::{BackgroundFile, Host};
 use crate::locks::lock;
 
 pub(crate) struct ShareRules {
     /// The lock is held until the budget has the limits, so that it gets them in order.
     pub(crate) records: Mutex<Records>,
-    file: Option<Arc<RecordsFile>>,
+    file: Option<Arc<BackgroundFile>>,
     own: u64,
     pub(crate) common_bytes: AtomicUsize,
     /// Counts the changes since a share first had CONFIRM.
@@ -47,16 +46,16 @@ impl ShareRules {
         own: Option<NodeId>,
         host: &Arc<dyn Host>,
     ) -> Result<Self, String> {
-        let file = RecordsFile::of(config);
+        let file = file::of(config);
         let records = file
             .as_ref()
-            .map(|file| file.read(&**host))
+            .map(|file| file::read(file.path(), &**host))
             .transpose()?
             .unwrap_or_default();
         // Other nodes may have changed a share since that edit.
         let edited_ms = file
             .as_ref()
-            .and_then(|file| file.edited_unix_ms(config, &**host));
+            .and_then(|file| host.edited_since(config.file.as_ref()?, file.path()));
         let rules = Self {
             records: Mutex::new(records),
             file,
@@ -124,10 +123,12 @@ impl ShareRules {
         let mut changed = records.clone();
         change(&mut changed, stamp)?;
         let differs = std::mem::replace(&mut *records, changed) != *records;
-        if let Some(file) = self.file.as_ref().filter(|file| {
-            differs && records.has_changes() || matches!(file.result(), Some(Err(_)))
-        }) {
-            file.save(&records, host);
+        if let Some(file) = self
+            .file
+            .as_ref()
+            .filter(|file| differs && records.has_changes() || file.has_failed())
+        {
+            file.save(records.text_for_disk().into(), host);
         }
         Ok(differs)
     }

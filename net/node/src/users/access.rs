@@ -17,7 +17,7 @@ use fulmar_protocol::CommandError;
 
 use super::acl_log::AclLog;
 use super::records::{Author, UserRecords};
-use crate::host::Host;
+use crate::host::{BackgroundFile, Host};
 use crate::locks::lock;
 
 /// The file in the node directory with the latest change of each user.
@@ -41,7 +41,7 @@ pub(crate) struct Access {
     /// Held while that file is saved or loaded.
     file_turn: Mutex<()>,
     log: Mutex<AclLog>,
-    cluster: Option<Arc<ClusterUsers>>,
+    cluster: Option<ClusterUsers>,
 }
 
 /// The changes of a cluster's users.
@@ -52,12 +52,7 @@ struct ClusterUsers {
     own_changes: AtomicU64,
     /// This node is a member without a quorum.
     is_cut_off: AtomicBool,
-    /// There are unsaved changes, and a job is about to save them.
-    is_to_write: AtomicBool,
-    /// The last attempt to save them has failed.
-    has_failed: AtomicBool,
-    /// Their file. The lock is held while it is written.
-    path: Mutex<PathBuf>,
+    file: Arc<BackgroundFile>,
 }
 
 impl Access {
@@ -82,16 +77,12 @@ impl Access {
             file: file.map(Path::to_owned),
             file_turn: Mutex::default(),
             log: Mutex::default(),
-            cluster: cluster.map(|(own, directory)| {
-                Arc::new(ClusterUsers {
-                    own,
-                    records: Mutex::default(),
-                    own_changes: AtomicU64::new(0),
-                    is_cut_off: AtomicBool::new(false),
-                    is_to_write: AtomicBool::new(false),
-                    has_failed: AtomicBool::new(false),
-                    path: Mutex::new(directory.join(RECORDS_NAME)),
-                })
+            cluster: cluster.map(|(own, directory)| ClusterUsers {
+                own,
+                records: Mutex::default(),
+                own_changes: AtomicU64::new(0),
+                is_cut_off: AtomicBool::new(false),
+                file: BackgroundFile::new(directory.join(RECORDS_NAME), "the ACL users"),
             }),
         };
         let password = *lock(&access.password);
@@ -101,8 +92,8 @@ impl Access {
         }
         access.update_always(|users| demand(password, users));
         if let Some(cluster) = &access.cluster {
-            let path = lock(&cluster.path).clone();
-            match access.host.read(&path) {
+            let path = cluster.file.path();
+            match access.host.read(path) {
                 Ok(text) if !UserRecords::is_intact(&text) => {
                     let path = path.display();
                     return Err(format!(
@@ -265,7 +256,8 @@ impl Access {
     }
 
     fn seen_password_path(&self) -> Option<PathBuf> {
-        Some(lock(&self.cluster.as_ref()?.path).with_file_name(SEEN_PASSWORD_NAME))
+        let records = self.cluster.as_ref()?.file.path();
+        Some(records.with_file_name(SEEN_PASSWORD_NAME))
     }
 
     fn update_always(&self, change: impl FnOnce(&mut Users)) {
@@ -356,7 +348,7 @@ impl Access {
     /// Where a cluster's node keeps the file of users as it last saw it.
     fn seen_path(&self) -> Option<PathBuf> {
         let cluster = self.cluster.as_ref().filter(|_| self.file.is_some())?;
-        Some(lock(&cluster.path).with_extension("seen"))
+        Some(cluster.file.path().with_extension("seen"))
     }
 
     /// Saves a copy of the file, to detect later edits.
@@ -429,12 +421,17 @@ impl Access {
         }
     }
 
+    /// Whether the latest changes are on their way to the disk.
+    pub(crate) fn is_saving(&self) -> bool {
+        (self.cluster.as_ref()).is_some_and(|cluster| cluster.file.result().is_none())
+    }
+
     /// Saves the records again if that has failed.
     pub(crate) fn retry_saving(&self) {
         if let Some(cluster) = &self.cluster
-            && cluster.has_failed.load(Ordering::Relaxed)
+            && cluster.file.has_failed()
         {
-            cluster.keep(&self.host);
+            cluster.save(&self.host);
         }
     }
 
@@ -471,7 +468,7 @@ impl Access {
             }
         });
         if is_news {
-            cluster.keep(&self.host);
+            cluster.save(&self.host);
         }
     }
 
@@ -486,36 +483,17 @@ impl Access {
             };
             if lock(&cluster.records).note(before, after, author) {
                 cluster.own_changes.fetch_add(1, Ordering::Relaxed);
-                cluster.keep(&self.host);
+                cluster.save(&self.host);
             }
         }
     }
 }
 
 impl ClusterUsers {
-    /// Writes the records to the disk in the background, since that may take long.
-    fn keep(self: &Arc<Self>, host: &Arc<dyn Host>) {
-        if self.is_to_write.swap(true, Ordering::Relaxed) {
-            return;
-        }
-        let (own, files) = (Arc::clone(self), Arc::clone(host));
-        let save = Box::new(move || {
-            let path = lock(&own.path);
-            own.is_to_write.store(false, Ordering::Relaxed);
-            let text = lock(&own.records).texts(usize::MAX).concat();
-            own.note_saved(files.replace(&path, &text));
-        });
-        if let Err(error) = host.in_background("users", save) {
-            self.is_to_write.store(false, Ordering::Relaxed);
-            self.note_saved(Err(error));
-        }
-    }
-
-    fn note_saved(&self, outcome: io::Result<()>) {
-        let had_failed = self.has_failed.swap(outcome.is_err(), Ordering::Relaxed);
-        if let (Err(error), false) = (outcome, had_failed) {
-            tracing::error!("cannot save the ACL users, and will try again: {error}");
-        }
+    fn save(&self, host: &Arc<dyn Host>) {
+        // The lock is kept, so that the file gets the texts in their order.
+        let records = lock(&self.records);
+        self.file.save(records.texts(usize::MAX).concat(), host);
     }
 }
 

@@ -1,11 +1,11 @@
 //! What a command changes for the whole cluster: users, shares, scripts, libraries, and keyspace events.
 //!
 //! It is executed here and then sent to the other members as `NEWS kind text`, which no client can send. Its reply is held
-//! until those that are heard have answered, so the change holds everywhere once a client knows of it. A member that
-//! misses it gets the users, the shares, the libraries, the events and the subscriptions later, and a script with the command that needs it. Nodes of earlier
+//! until those that are heard have answered, so the change holds everywhere once a client knows of it. A change of users
+//! is on this node's disk by then. A member that misses it gets the users, the shares, the libraries, the events and the subscriptions later, and a script with the command that needs it. Nodes of earlier
 //! releases answer with an error.
 
-use fulmar_cluster::{FormatLevel, NodeId};
+use fulmar_cluster::{FormatLevel, NodeId, Time};
 use fulmar_commands::server::{
     ChannelKind, ConnectionCommand, FunctionCommand, PubSubCommand, ScriptCommand,
 };
@@ -61,6 +61,8 @@ const RECORDS_WANTED: &[u8] = b"records-wanted";
 const RECORDS: [&[u8]; 3] = [USERS, SHARES, LIBRARIES];
 /// The longest text with records.
 const USERS_BYTES_MAX: usize = 1 << 20;
+/// How long a reply waits until its change is on the disk.
+pub(super) const SAVE_MS_MAX: u64 = 5_000;
 
 /// Adds the news of a command that has succeeded. `users_changes` is the number of this node's changes before it.
 pub(crate) fn news_of(
@@ -336,7 +338,11 @@ fn tell(to: &[NodeId], kind: &[u8], text: &[u8], dispatcher: &mut Dispatcher<'_>
 }
 
 /// Holds a client's reply until the members have its news.
-struct Announcement(Broadcast);
+struct Announcement {
+    told: Broadcast,
+    /// Until when it waits for the disk, if users have changed.
+    save_deadline: Option<Time>,
+}
 
 impl Client {
     /// Sends the news of the request that has just ended.
@@ -347,19 +353,29 @@ impl Client {
                 .iter()
                 .map(|(kind, text)| NodeRequest::News { kind, text })
                 .collect();
-            let sent = context
+            let told = context
                 .dispatcher
                 .broadcast(context.id, &requests, |_| true);
             context.output.is_held = true;
-            self.begin(Box::new(Announcement(sent)), ReplyForm::Silent);
+            let has_users = news.iter().any(|&(kind, _)| kind == USERS);
+            let announcement = Announcement {
+                told,
+                save_deadline: has_users.then(|| context.now().plus_ms(SAVE_MS_MAX)),
+            };
+            self.begin(Box::new(announcement), ReplyForm::Silent);
         }
     }
 }
 
 impl Job for Announcement {
     fn step(&mut self, _: &mut Client, _: ReplyForm, context: &mut Context<'_, '_>) -> Attempt {
-        if !self.0.is_complete() {
+        if !self.told.is_complete() {
             return Err(Event::Reply.into());
+        }
+        if self.save_deadline.is_some_and(|at| context.now() < at)
+            && context.dispatcher.process().access.is_saving()
+        {
+            return Err(Event::File.into());
         }
         debug_assert!(context.output.is_held, "the reply has waited");
         context.output.is_held = false;
@@ -367,6 +383,6 @@ impl Job for Announcement {
     }
 
     fn handle_reply(&mut self, part: usize, _: Reply) {
-        self.0.accept(part);
+        self.told.accept(part);
     }
 }

@@ -4,7 +4,7 @@ use fulmar_cluster::{FormatLevel, Time};
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::CommandError;
 
-use super::news::{SHARE_PROPOSED, SHARES};
+use super::news::{SAVE_MS_MAX, SHARE_PROPOSED, SHARES};
 use super::overview::reply_json;
 use crate::config::share_rule::ShareRule;
 use crate::dispatch::fanout::Broadcast;
@@ -17,7 +17,6 @@ use crate::wire::form::ReplyForm;
 pub(super) const SET: CommandId = CommandId::named("share|set");
 pub(super) const DEL: CommandId = CommandId::named("share|del");
 pub(super) const LIST: CommandId = CommandId::named("share|list");
-const SAVE_MS_MAX: u64 = 5_000;
 
 /// Asks the other members first, since their memory and their configured rules may differ.
 struct Proposal {
@@ -171,7 +170,7 @@ impl Job for Change {
         process.budget.settle(context.tokens);
         match process.shares.saved() {
             _ if !self.told.is_complete() => return Err(Event::Reply.into()),
-            None if context.now() < self.deadline => return Err(Event::Tick.into()),
+            None if context.now() < self.deadline => return Err(Event::File.into()),
             saved => saved
                 .unwrap_or_else(|| Err("the disk is too slow".into()))
                 .map_err(|error| {
