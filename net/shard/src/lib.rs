@@ -74,8 +74,8 @@ pub use locks::{KeyLock, Resumption};
 pub use memcached_counts::{MemcachedCounter, MemcachedCounts};
 pub use memory::{
     Account, Balancer, Budget, Buffer, Charge, Claim, ClientCharge, Denial, Engines, Held, Input,
-    OVERDRAFT_BYTES_MAX, Purpose, SHORT_REPLY_BYTES, Shortage, Transit, UNASKED_BYTES_MAX, Writes,
-    share_reserve_bytes,
+    OVERDRAFT_BYTES_MAX, Purpose, RecordsCharge, SHORT_REPLY_BYTES, Shortage, Transit,
+    UNASKED_BYTES_MAX, Writes, share_reserve_bytes,
 };
 pub use now::Now;
 pub use patterns::Patterns;

@@ -185,13 +185,35 @@ def names_patterns_and_watched_keys_are_counted(context):
 
 
 @check(timeout=60, **ONCE)
+def users_and_the_slow_log_are_counted_and_bounded(context):
+    for policy in "allkeys-lru", "noeviction":
+        with context.serve(max_memory="32MiB", eviction=policy) as server, Connection(server.port, 30) as link:
+            for number in range(2_500):
+                link.call("SET", number, os.urandom(15_000))
+            keys_count = link.ok("DBSIZE")
+            link.ok("CONFIG", "SET", "slowlog-log-slower-than", 0, "slowlog-max-len", 10_000)
+            send_all(link, [("EXISTS", *["k" * 128] * 31)] * 10_000)
+            logged = link.ok("SLOWLOG", "LEN")
+            link.ok("CONFIG", "SET", "slowlog-log-slower-than", -1)
+            replies = [link.call("ACL", "SETUSER", f"user{number}", "~" + "k" * 16_000) for number in range(1_000)]
+            require(is_error(replies[-1], "OOM"), f"the last user: {replies[-1]}")
+            link.ok("ACL", "SETUSER", "user0", ">password")
+            counts = logged, replies.count(b"OK")
+            if policy == "noeviction":
+                require(128 < counts[0] < 300 and 50 < counts[1] < 100, f"entries and users on a full server: {counts}")
+                continue
+            require(1_200 < counts[0] < 1_700 and 450 < counts[1] < 530, f"entries and users: {counts}")
+            wait_until(lambda keys_count=keys_count: link.ok("DBSIZE") < keys_count * 0.6, 5, "keys make room")
+
+
+@check(timeout=60, **ONCE)
 def long_listings_are_refused_on_a_full_server(context):
     with context.serve(max_memory=LIMIT) as server, contextlib.ExitStack() as stack:
         link, *named = (stack.enter_context(Connection(server.port, 30)) for _ in range(401))
         for one in named:
             for setter in ("SETNAME",), ("SETINFO", "LIB-NAME"), ("SETINFO", "LIB-VER"):
                 one.ok("CLIENT", *setter, "n" * 16_000)
-        send_all(link, [("ACL", "SETUSER", f"user{number}", "~" + "k" * 16_000) for number in range(1_200)])
+        send_all(link, [("ACL", "SETUSER", f"user{number}", "~" + "k" * 16_000) for number in range(1_000)])
         send_all(link, [("SET", number, os.urandom(4_000)) for number in range(16_000)])
         for command in ("CLIENT", "LIST"), ("ACL", "LIST"), ("COMMAND", "GETKEYSANDFLAGS", "DEL", *["k"] * 500_000):
             require(is_error(link.call(*command), "OOM"), " ".join(command[:2]))

@@ -26,6 +26,10 @@ impl Commands {
         first_args: Vec::new(),
     };
 
+    pub(super) fn first_args(&self) -> impl Iterator<Item = &[u8]> {
+        self.first_args.iter().map(|(_, word)| &**word)
+    }
+
     /// Whether it allows a command with these arguments.
     pub(super) fn allow(&self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
         let place = CATALOGUE.place_of(spec.id);

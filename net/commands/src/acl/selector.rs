@@ -8,6 +8,8 @@ use fulmar_protocol::command::{Denied, glob};
 /// How a command uses a key, and what a pattern allows, as bits.
 const READ: u8 = 1;
 const WRITE: u8 = 2;
+/// What a pattern takes beside its text: its place in a list, and the allocator's part.
+const WORD_BYTES: usize = 56;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Selector {
@@ -76,6 +78,13 @@ impl Selector {
         keys: Patterns::ALL,
         channels: Patterns::ALL,
     };
+
+    /// About its memory beside itself.
+    pub(super) fn heap_bytes(&self) -> usize {
+        let patterns = self.keys.list.iter().chain(&self.channels.list);
+        let words = (patterns.map(|(pattern, _)| &**pattern)).chain(self.commands.first_args());
+        words.map(|word| word.len() + WORD_BYTES).sum()
+    }
 
     /// Whether it forbids nothing.
     pub(super) fn allows_everything(&self) -> bool {

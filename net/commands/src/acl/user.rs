@@ -133,6 +133,16 @@ impl User {
         }
     }
 
+    /// About its memory, with its entry in a list of users.
+    pub fn heap_bytes(&self) -> usize {
+        let selectors = self.selectors.iter().chain([&self.root]);
+        size_of::<Self>()
+            + 2 * self.name.len()
+            + size_of_val(&self.passwords[..])
+            + size_of_val(&self.selectors[..])
+            + selectors.map(Selector::heap_bytes).sum::<usize>()
+    }
+
     /// Its name.
     pub fn name(&self) -> &[u8] {
         &self.name

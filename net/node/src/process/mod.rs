@@ -128,6 +128,8 @@ impl Process {
         let cores_count = parts.shards.len();
         let limit = usize::try_from(parts.config.memory_bytes_max).unwrap_or(usize::MAX);
         let budget = Budget::new(limit, cores_count, parts.config.eviction);
+        parts.access.charge_to(&budget);
+        let latency_monitor = LatencyMonitor::new(&budget);
         let learner = Learner::new(
             &budget,
             parts.config.compression_exempt.clone(),
@@ -194,7 +196,7 @@ impl Process {
             io: parts.io,
             started: parts.started,
             tuning: Tuning::new(&parts.config, &*parts.host),
-            latency_monitor: LatencyMonitor::default(),
+            latency_monitor,
             history: Mutex::default(),
             errors: crate::stats::errors::Errors::default(),
             cluster: parts.cluster,

@@ -5,10 +5,11 @@
 //! each time. So is any call that could be slow, but only for the slow log.
 
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use fulmar_commands::table::{CommandId, CommandSpec, Flags};
 use fulmar_protocol::command::Argv;
+use fulmar_shard::Budget;
 
 use super::slow_log::SlowLog;
 use crate::locks::lock;
@@ -31,19 +32,17 @@ pub(crate) struct LatencyMonitor {
     slow: Mutex<SlowLog>,
 }
 
-impl Default for LatencyMonitor {
-    /// The same defaults as in Redis.
-    fn default() -> Self {
+impl LatencyMonitor {
+    /// With the same defaults as in Redis.
+    pub(crate) fn new(budget: &Arc<Budget>) -> Self {
         Self {
             slower_than_us: AtomicI64::new(10_000),
             commands_max: AtomicU32::new(128),
             event_ms: AtomicU32::new(0),
-            slow: Mutex::default(),
+            slow: Mutex::new(SlowLog::new(Some(budget))),
         }
     }
-}
 
-impl LatencyMonitor {
     pub(crate) fn lock(&self) -> MutexGuard<'_, SlowLog> {
         lock(&self.slow)
     }

@@ -3,10 +3,15 @@
 //! Pure: the caller measures the commands. Both logs are bounded, and drop their oldest entries.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use fulmar_shard::{Budget, RecordsCharge};
 
 /// The most arguments of a command that are kept, and the most bytes of each, as in Redis.
 const ARGS_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
+/// What a text takes beside its bytes: its place in a list, and the allocator's part.
+const TEXT_BYTES: usize = 48;
 /// The most entries for an event, one for each second in which it happened.
 const MOMENTS_MAX: usize = 160;
 
@@ -25,6 +30,14 @@ pub(crate) struct SlowCommand {
     pub client: String,
     /// The client's name.
     pub client_name: Vec<u8>,
+}
+
+impl SlowCommand {
+    fn heap_bytes(&self) -> usize {
+        let lengths = self.args.iter().map(Vec::capacity);
+        let lengths = lengths.chain([self.client.capacity(), self.client_name.capacity()]);
+        size_of::<Self>() + lengths.map(|len| len + TEXT_BYTES).sum::<usize>()
+    }
 }
 
 /// A second in which an event happened.
@@ -46,20 +59,30 @@ pub(crate) struct Moments {
 }
 
 /// Slow commands, and the times of latency events.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct SlowLog {
     commands: VecDeque<SlowCommand>,
+    charge: RecordsCharge,
     next_id: u64,
     events: BTreeMap<&'static str, Moments>,
 }
 
 impl SlowLog {
+    pub(crate) fn new(budget: Option<&Arc<Budget>>) -> Self {
+        Self {
+            commands: VecDeque::new(),
+            charge: RecordsCharge::new(budget),
+            next_id: 0,
+            events: BTreeMap::new(),
+        }
+    }
+
     /// The slow log, the newest first.
     pub(crate) fn commands(&self) -> impl ExactSizeIterator<Item = &SlowCommand> {
         self.commands.iter().rev()
     }
 
-    /// Adds a command to the slow log, which keeps `count_max` of them.
+    /// Adds a command to the slow log, which keeps `count_max` of them if there is memory for so many.
     pub(crate) fn add(
         &mut self,
         (unix_seconds, us): (i64, u64),
@@ -67,22 +90,29 @@ impl SlowLog {
         (client, client_name): (String, &[u8]),
         count_max: usize,
     ) {
-        self.commands.push_back(SlowCommand {
+        let command = SlowCommand {
             id: self.next_id,
             unix_seconds,
             us,
             args: shortened(args),
             client,
             client_name: client_name[..client_name.len().min(ARG_BYTES_MAX)].into(),
-        });
+        };
         self.next_id += 1;
-        let excess = self.commands.len().saturating_sub(count_max);
-        self.commands.drain(..excess);
+        let mut bytes = self.charge.bytes() + command.heap_bytes();
+        self.commands.push_back(command);
+        while (self.commands.len() > count_max || !self.charge.fits(bytes))
+            && let Some(oldest) = self.commands.pop_front()
+        {
+            bytes -= oldest.heap_bytes();
+        }
+        self.charge.set(bytes);
     }
 
     /// Empties the slow log.
     pub(crate) fn clear_commands(&mut self) {
-        self.commands.clear();
+        self.commands = VecDeque::new();
+        self.charge.set(0);
     }
 
     /// Adds an event that took `ms` milliseconds.
@@ -150,7 +180,7 @@ mod tests {
 
     #[test]
     fn the_newest_come_first_and_the_oldest_go() {
-        let mut slow = SlowLog::default();
+        let mut slow = SlowLog::new(None);
         for name in [b"A", b"B", b"C"] {
             add(&mut slow, &[name], 2);
         }
@@ -170,7 +200,7 @@ mod tests {
 
     #[test]
     fn long_and_many_arguments_are_cut() {
-        let mut slow = SlowLog::default();
+        let mut slow = SlowLog::new(None);
         let long = [b'x'; 130];
         add(&mut slow, &[b"SET", &long[..128], &long], 1);
         let args = &slow.commands().next().expect("one").args;
@@ -187,7 +217,7 @@ mod tests {
 
     #[test]
     fn an_event_has_one_moment_a_second() {
-        let mut slow = SlowLog::default();
+        let mut slow = SlowLog::new(None);
         for (second, ms) in [(1, 20), (1, 50), (1, 30), (2, 5)] {
             slow.note("command", second, ms);
         }

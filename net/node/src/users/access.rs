@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use fulmar_cluster::NodeId;
 use fulmar_commands::acl::{Configured, FileError, Password, User, Users};
 use fulmar_protocol::CommandError;
+use fulmar_shard::{Budget, RecordsCharge};
 
 use super::acl_log::AclLog;
 use super::records::{Author, UserRecords};
@@ -26,10 +27,13 @@ const RECORDS_NAME: &str = "users.records";
 const SEEN_PASSWORD_NAME: &str = "password.seen";
 /// A user's record must fit one message to other nodes.
 const LINE_BYTES_MAX: usize = 1_000_000;
+/// A user may grow by so much even on a full node, so that its passwords can always be changed.
+const SMALL_EDIT_BYTES: usize = 128;
 
 pub(crate) struct Access {
     host: Arc<dyn Host>,
     users: Mutex<Arc<Users>>,
+    charge: Mutex<RecordsCharge>,
     generation: AtomicU64,
     /// `requirepass`, for when a file says nothing of the default user.
     password: Mutex<Option<Password>>,
@@ -70,6 +74,7 @@ impl Access {
         let access = Self {
             host,
             users: Mutex::default(),
+            charge: Mutex::new(RecordsCharge::new(None)),
             generation: AtomicU64::new(0),
             password: Mutex::new(password),
             configured: password,
@@ -119,6 +124,18 @@ impl Access {
         }
         access.add_configured();
         Ok(access)
+    }
+
+    /// Counts the users towards this budget from now on.
+    pub(crate) fn charge_to(&self, budget: &Arc<Budget>) {
+        *lock(&self.charge) = RecordsCharge::new(Some(budget));
+        self.count(&self.users());
+    }
+
+    fn count(&self, users: &Users) {
+        let records = (self.cluster.as_ref()).map_or(0, |one| lock(&one.records).heap_bytes());
+        let bytes: usize = users.iter().map(|user| user.heap_bytes()).sum();
+        lock(&self.charge).set(bytes + records);
     }
 
     /// The configured password always works after a start, so that the operator is not locked out.
@@ -175,7 +192,10 @@ impl Access {
         let grants_configured = granted.any(|one| Some(one) == self.configured);
         self.update(|before, users| {
             users.set(name, rules)?;
-            (users.get(name)).map_or(Ok(()), |user| self.require_shareable(user))?;
+            if let Some(user) = users.get(name) {
+                self.require_shareable(user)?;
+                self.require_room(user, before)?;
+            }
             self.record_changes(before, users, self.host.unix_ms(), grants_configured);
             Ok::<_, CommandError>(())
         })?;
@@ -186,6 +206,18 @@ impl Access {
             *password = password.and(reloaded);
         }
         Ok(())
+    }
+
+    fn require_room(&self, user: &User, before: &Users) -> Result<(), CommandError> {
+        let old_bytes = before.get(user.name()).map_or(0, |old| old.heap_bytes());
+        let (more, charge) = (
+            user.heap_bytes().saturating_sub(old_bytes),
+            lock(&self.charge),
+        );
+        match more <= SMALL_EDIT_BYTES || charge.fits(charge.bytes() + more) {
+            true => Ok(()),
+            false => Err(CommandError::OutOfMemory),
+        }
     }
 
     fn require_shareable(&self, user: &User) -> Result<(), CommandError> {
@@ -272,6 +304,7 @@ impl Access {
         let mut current = lock(&self.users);
         let mut users = Users::clone(&current);
         change(&current, &mut users)?;
+        self.count(&users);
         *current = Arc::new(users);
         self.generation.fetch_add(1, Ordering::Relaxed);
         Ok(())

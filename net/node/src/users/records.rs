@@ -114,6 +114,13 @@ impl UserRecords {
         line.is_some_and(|line| !Users::line_grants(line, configured))
     }
 
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let entries = self.0.iter().map(|(name, record)| {
+            size_of::<(Box<[u8]>, Record)>() + name.len() + record.line.as_ref().map_or(0, Vec::len)
+        });
+        entries.sum()
+    }
+
     pub(crate) fn stamp(&self, name: &[u8]) -> Option<Stamp> {
         self.0.get(name).map(|record| record.stamp)
     }

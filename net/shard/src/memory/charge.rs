@@ -27,11 +27,13 @@ pub enum Account {
     Flash,
     /// The blocks of those reads, and the dictionaries of the strings on flash.
     FlashFile,
+    /// Users and the slow log.
+    Records,
 }
 
 impl Account {
     /// All accounts, with their names in metrics.
-    pub const ALL: [(Self, &str); 9] = [
+    pub const ALL: [(Self, &str); 10] = [
         (Self::Connections, "connections"),
         (Self::Commands, "commands"),
         (Self::Messages, "messages"),
@@ -41,6 +43,7 @@ impl Account {
         (Self::Samples, "samples"),
         (Self::Flash, "flash"),
         (Self::FlashFile, "flash_file"),
+        (Self::Records, "records"),
     ];
 }
 

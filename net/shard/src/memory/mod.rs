@@ -18,6 +18,7 @@ mod claim;
 mod clients;
 mod held_changes;
 mod policy;
+mod records;
 mod room;
 mod share_balance;
 mod shares;
@@ -42,6 +43,7 @@ pub use self::policy::{
     Denial, Input, OVERDRAFT_BYTES_MAX, Purpose, SHORT_REPLY_BYTES, UNASKED_BYTES_MAX, Writes,
     share_reserve_bytes,
 };
+pub use self::records::RecordsCharge;
 pub(crate) use self::room::limit_of;
 pub use self::room::{Engines, Held, Shortage};
 use self::shares::Division;

@@ -29,6 +29,8 @@ const OVERDRAFT_BYTES_MIN: usize = 2 << 20;
 pub(super) const CLIENTS_FREE_BYTES: usize = 1 << 20;
 /// And so much for those for whom the items can't make room.
 pub(super) const CLIENTS_BASE_BYTES_PER_SHARD: usize = 3 << 20;
+/// The users have so much of the base, and so has the slow log, which needs less at its default length.
+pub(super) const RECORDS_FREE_BYTES: usize = 1 << 20;
 /// A reply up to this length may use the overdraft as well.
 pub const SHORT_REPLY_BYTES: usize = 1 << 20;
 /// The replies that are on their way evict at most this fraction of the limit.
@@ -406,6 +408,11 @@ impl Budget {
     pub(super) fn fits_client(&self, bytes: usize, taken: usize) -> bool {
         taken + bytes <= self.limit() / 2
             && self.obtainable_bytes(self.limit()) >= bytes.cast_signed()
+    }
+
+    /// Whether the users or the slow log may grow by `more`, to `bytes`.
+    pub(super) fn fits_records(&self, more: usize, bytes: usize) -> bool {
+        bytes <= self.limit() / 4 && self.obtainable_bytes(self.limit()) >= more.cast_signed()
     }
 
     /// Whether eviction can make room for all buffers.
