@@ -120,7 +120,7 @@ def confirmed_writes_survive(context):
                    for number in range(2)]
         kills = []
         while len(kills) < kills_min or sum(w.confirmed.value for w in writers) < wanted:
-            owners = cluster.owners()
+            owners = cluster.slots()
             victim = generator.choice(owners)
             time.sleep(generator.uniform(0.3, 1.0))
             lag = published_lag(victim, 0.4)
@@ -217,15 +217,20 @@ def a_pop_after_a_failover_can_be_awaited(context):
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
-def the_replica_port_empties_nothing(context):
+def the_replica_port_writes_nothing(context):
     for layout in "spread", "whole":
         with Cluster(context, 2, layout=layout) as cluster:
             cluster.nodes[0].call("MSET", *range(200))
+            owners = cluster.slots()
             for node in cluster.nodes:
                 with Connection(node.replica_port) as link:
                     link.ok("READONLY")
                     for command in ("FLUSHALL",), ("FLUSHDB",), ("DELMATCH", "*"), ("EVAL", "return redis.call('FLUSHALL')", 0):
                         require(is_error(reply := link.call(*command)), f"{layout}, {command}: {reply}")
+                    for key in range(0, 200, 2):
+                        moved = f"MOVED {slot_of(str(key))} {owners[slot_of(str(key))].map_address}"
+                        require((reply := link.call("DEL", key)) == moved, f"{layout}, DEL {key}: {reply}")
+                        link.call("EVAL", "return redis.call('DEL', ARGV[1])", 0, key)
             require(cluster.nodes[0].call("DBSIZE") == 100, f"keys are gone in {layout}")
 
 

@@ -147,8 +147,8 @@ impl Client {
                 return self.attempt_read_only(request, context);
             }
         }
-        if self.state.endpoint == Endpoint::Replica && spec.writes_all_keys() {
-            return Err(CommandError::ReadOnly.into());
+        if self.state.endpoint == Endpoint::Replica && spec.is_write() {
+            self.refuse_at_replica_port(spec, request.argv.args, context.dispatcher)?;
         }
         self.attempt_admitted(request, context)
     }

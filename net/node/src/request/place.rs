@@ -280,6 +280,23 @@ impl Client {
         }
     }
 
+    /// The replica port writes no keys, not even those of its own node. A write to other nodes' keys is redirected when it is placed.
+    #[cold]
+    pub(super) fn refuse_at_replica_port(
+        &self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        dispatcher: &Dispatcher<'_>,
+    ) -> Attempt {
+        match (spec.keys_in(args).next().map(Slot::of), dispatcher.view()) {
+            _ if spec.writes_all_keys() => Err(CommandError::ReadOnly.into()),
+            (Some(slot), Some(view)) if view.owner(slot.range()) == Owner::Own => {
+                Err(self.moved(slot, view))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn moved(&self, slot: Slot, view: &View) -> Halt {
         view.cluster_for(self.state.map_ports())
             .moved(slot.number())

@@ -176,9 +176,7 @@ impl Caller<'_, '_, '_> {
         if spec.flags.contains(Flags::NO_SCRIPT) {
             return refuse("ERR This Redis command is not allowed from script");
         }
-        if self.shards.endpoint == Endpoint::Replica
-            && (spec.is_write() && self.shards.is_plain || spec.writes_all_keys())
-        {
+        if self.shards.endpoint == Endpoint::Replica && spec.is_write() {
             return Err(CommandError::ReadOnly.into());
         }
         if (spec.is_write() || spec.is_publish()) && !may_write {
