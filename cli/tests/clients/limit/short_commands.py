@@ -8,7 +8,7 @@ import time
 from checks import check
 from cluster import Cluster
 from cluster_data import is_error
-from harness import require, status_field, wait_until
+from harness import require, rss_bytes, status_field, wait_until
 from keeping.data import send_all
 from redis_py import equal
 from resp import Connection, encode
@@ -102,6 +102,25 @@ def reads_across_nodes(context):
                 equal(reply, [] if name == "SINTER" else [400], name)
             require_modest_peak(cluster.nodes[0].pid, name)
             time.sleep(0.3)
+
+
+@check(timeout=60, **ONCE)
+def the_parts_of_a_transaction_leave_no_memory_behind(context):
+    """One node's long reply is complete before the other's begins."""
+    with Cluster(context, 3, max_memory=LIMIT) as cluster, cluster.nodes[0].connect(60) as link:
+        (asked, _, late), tags = cluster.nodes, tags_by_node(cluster)
+        send_all(link, [("SET", tag, os.urandom(400_000)) for tag in tags])
+        link.ok("MGET", *tags)
+        idle = rss_bytes(asked.pid)
+        for count in 150, 180, 100, 150:
+            send_all(link, [("MULTI",), *[("GET", tag) for tag in tags] * count])
+            late.pause()
+            link.send(encode("EXEC"))
+            time.sleep(0.4)
+            late.resume()
+            link.reply()
+        # The limit, and what replies may borrow.
+        require((grown := (status_field(asked.pid, "VmHWM") - idle) // MIB) < 64 + 24, f"it has grown by {grown} MiB")
 
 
 @check(timeout=120, **ONCE)

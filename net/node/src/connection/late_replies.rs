@@ -92,10 +92,16 @@ impl Connection {
     }
 
     /// Handles the reply to one part of a command that several nodes execute.
-    pub(crate) fn fill_part(&mut self, part: usize, reply: Reply) -> Progress {
+    pub(crate) fn fill_part(
+        &mut self,
+        part: usize,
+        reply: Reply,
+        dispatcher: &mut Dispatcher<'_>,
+    ) -> Progress {
         if let Some(client) = self.session.client_mut() {
             client.fill_part(part, reply);
         }
+        self.account(dispatcher);
         self.resume_after_reply()
     }
 }

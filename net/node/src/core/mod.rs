@@ -641,7 +641,9 @@ impl<'n, B: Backend> Core<'n, B> {
             return self.dispatcher.cleanups.release(reply.take_leases());
         };
         let progress = match destination.target {
-            Target::Part(part) => connection.fill_part(part, Reply::Bytes(reply.bytes)),
+            Target::Part(part) => {
+                connection.fill_part(part, Reply::Bytes(reply.bytes), &mut self.dispatcher)
+            }
             Target::Reply(reply_id) => connection.fill(reply_id, reply, &mut self.dispatcher),
         };
         self.follow(destination.connection, progress);

@@ -112,7 +112,7 @@ impl<B: Backend> Core<'_, B> {
                 continue;
             };
             let progress = match (target, reply) {
-                (Target::Part(part), reply) => connection.fill_part(part, reply),
+                (Target::Part(part), reply) => connection.fill_part(part, reply, dispatcher),
                 (Target::Reply(reply_id), Reply::Bytes(bytes)) => {
                     connection.fill_from_node(reply_id, form, Ok(bytes), dispatcher)
                 }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
 use fulmar_commands::Combination;
 use fulmar_commands::acl::User;
@@ -609,7 +610,7 @@ impl Gather {
             };
             replies
         } else {
-            vec![reply]
+            vec![reply.into()]
         };
         self.has_run = true;
         for (label, reply) in self.take_labels(part, replies) {
@@ -780,16 +781,17 @@ fn reply_starts(all: &[u8], counts: &[RangeInclusive<usize>]) -> Option<Vec<usiz
     Some(starts)
 }
 
-/// Cuts the reply to EXEC into those of its commands, without a second copy of all.
-fn split_replies(mut all: Vec<u8>, counts: &[RangeInclusive<usize>]) -> Option<Vec<Vec<u8>>> {
-    let (starts, mut replies) = (reply_starts(&all, counts)?, vec![Vec::new(); counts.len()]);
-    for (reply, start) in replies.iter_mut().zip(starts).rev() {
-        if start < all.len() / 2 {
-            let before = all.drain(..start).collect();
-            *reply = std::mem::replace(&mut all, before);
-        } else {
-            *reply = all.split_off(start);
-            all.shrink_to_fit();
+/// Cuts the reply to EXEC into those of its commands. They share its buffer, since many copies would stay resident once freed.
+/// But a reply that is most of it gets the buffer for itself, so that it can be merged without a copy.
+fn split_replies(all: Vec<u8>, counts: &[RangeInclusive<usize>]) -> Option<Vec<Bytes>> {
+    let (starts, all) = (reply_starts(&all, counts)?, Bytes::from(all));
+    let ends = starts.iter().skip(1).copied().chain([all.len()]);
+    let mut replies =
+        Vec::from_iter((starts.iter().zip(ends)).map(|(&start, end)| all.slice(start..end)));
+    let is_most = |reply: &Bytes| reply.len() > all.len() / 8 * 7;
+    if replies.iter().any(is_most) {
+        for reply in replies.iter_mut().filter(|reply| !is_most(reply)) {
+            *reply = Bytes::copy_from_slice(reply);
         }
     }
     Some(replies)

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
 use fulmar_cluster::Epoch;
 use fulmar_commands::Combination;
 use fulmar_commands::table::{CommandSpec, Merge};
@@ -18,7 +19,7 @@ pub(super) struct Whole {
     /// The number of its replies: a command such as SUBSCRIBE has one for each channel.
     pub(super) replies_counts: RangeInclusive<usize>,
     /// Each with the indexes of its piece's keys.
-    replies: Vec<(Vec<usize>, Vec<u8>)>,
+    replies: Vec<(Vec<usize>, Bytes)>,
     /// A piece that has no reply here may have been executed.
     pub(super) may_be_begun: bool,
     /// If it is about all keys: the epoch whose members have got its pieces.
@@ -39,7 +40,8 @@ impl Whole {
         }
     }
 
-    pub(super) fn add(&mut self, places: Vec<usize>, reply: Vec<u8>) {
+    pub(super) fn add(&mut self, places: Vec<usize>, reply: impl Into<Bytes>) {
+        let reply = reply.into();
         if let (Some(combination), &[index]) = (&mut self.combined, &places[..])
             && combination.take(index, &reply)
         {
@@ -61,8 +63,7 @@ impl Whole {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        let one =
-            |(places, reply): &(Vec<usize>, Vec<u8>)| size_of_val(&places[..]) + reply.capacity();
+        let one = |(places, reply): &(Vec<usize>, Bytes)| size_of_val(&places[..]) + reply.len();
         size_of::<Self>()
             + self.combined.as_deref().map_or(0, Combination::heap_bytes)
             + self.replies.iter().map(one).sum::<usize>()
@@ -96,7 +97,7 @@ impl Whole {
             }
             ([], [(_, reply)], _) if reply.len() > out.len() => {
                 // A long reply is not copied.
-                let before = std::mem::replace(out, replies.swap_remove(0).1);
+                let before = std::mem::replace(out, replies.swap_remove(0).1.into());
                 return drop(out.splice(..0, before));
             }
             ([(_, reply), ..], ..)
@@ -116,10 +117,10 @@ impl Whole {
     }
 }
 
-type Replies = [(Vec<usize>, Vec<u8>)];
+type Replies = [(Vec<usize>, Bytes)];
 
 fn sum(replies: &Replies, out: &mut Vec<u8>) -> Option<()> {
-    let number = |(_, reply): &(_, Vec<u8>)| match next_token(&mut &reply[..])? {
+    let number = |(_, reply): &(_, Bytes)| match next_token(&mut &reply[..])? {
         Token::Integer(number) => Some(number),
         _ => None,
     };
@@ -152,7 +153,7 @@ fn join(replies: &Replies, out: &mut Vec<u8>) -> Option<()> {
 /// A random one of the replies that are not null; all nodes have about as many keys.
 fn any(replies: &Replies, random: u64, out: &mut Vec<u8>) -> Option<()> {
     let is_found =
-        |(_, reply): &&(_, Vec<u8>)| matches!(next_token(&mut &reply[..]), Some(Token::Bulk(_)));
+        |(_, reply): &&(_, Bytes)| matches!(next_token(&mut &reply[..]), Some(Token::Bulk(_)));
     let found: Vec<_> = replies.iter().filter(is_found).collect();
     let chosen = random
         .checked_rem(found.len() as u64)

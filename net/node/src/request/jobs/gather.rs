@@ -35,8 +35,6 @@ use crate::wire::translate::{LONG_REPLY_BYTES, append_reply};
 
 struct Gathering {
     gather: Gather,
-    /// Its memory after the last step, which its connection counts.
-    counted_bytes: usize,
     /// This node's part, while that is split among its cores.
     own: Option<RunningJob>,
     /// What follows the present gather, if keys are watched.
@@ -134,9 +132,8 @@ impl Gathering {
         context: &mut Context<'_, '_>,
     ) -> Attempt<Vec<u8>> {
         let mut charge = Charge::new(Account::Commands, &context.dispatcher.process().budget);
-        let counted_bytes = self.counted_bytes;
-        // The reply that has woken it is not counted yet.
-        charge.set(self.gather.heap_bytes().saturating_sub(counted_bytes));
+        // Its connection counts so much.
+        let counted_bytes = self.gather.heap_bytes();
         while !self.gather.is_complete() {
             match self.run_next_parts(client, form, context) {
                 Ok(()) => {
@@ -150,10 +147,7 @@ impl Gathering {
                     self.gather.give_up(&CommandError::TryAgain);
                 }
                 Err(Halt::Refuse(error)) => self.gather.give_up(&error),
-                Err(halt) => {
-                    self.counted_bytes = self.gather.heap_bytes();
-                    return Err(halt);
-                }
+                Err(halt) => return Err(halt),
             }
         }
         debug_assert!(
@@ -161,7 +155,7 @@ impl Gathering {
             "nothing is executed after its reply"
         );
         self.gather.refuse_outdated(context.dispatcher.epoch());
-        // The parts are freed as soon as they are merged, so a modest copy needs no room.
+        // The parts are freed once they are merged, so a modest copy needs no room.
         let copied_bytes = self
             .gather
             .reply_bytes()
@@ -355,7 +349,6 @@ impl Client {
         self.begin(
             Box::new(Gathering {
                 gather,
-                counted_bytes: 0,
                 own: None,
                 sequel,
                 selected,
@@ -383,7 +376,6 @@ impl Client {
         self.begin(
             Box::new(Gathering {
                 gather,
-                counted_bytes: 0,
                 own: None,
                 sequel: None,
                 selected: None,
