@@ -103,6 +103,11 @@ class Network:
         self.losses[receiver] = {}
         self._apply(receiver, {f"{self.address(sender)} ip protocol tcp": 1})
 
+    def close_port(self, receiver, port):
+        """Drops TCP from all nodes to a port of `receiver`. Replaces its other faults."""
+        self.losses[receiver] = {}
+        self._apply(receiver, {f"{self.address(sender)} tcp dport {port}": 1 for sender in range(self.count)})
+
     def slow_down(self, sender, rate):
         """Limits all that `sender` sends to a rate such as `50mbit`."""
         try:

@@ -554,6 +554,31 @@ def started_while_cut(context):
         cluster.verify()
 
 
+@check(timeout=120, shards=(1,), only="fulmar")
+def a_member_behind_a_firewall_is_replaced(context):
+    """Its heartbeats still arrive, and so do the connections that it opens itself."""
+    network = Network()
+    with Cluster(context, 3, network=network, **PROTECTED) as cluster:
+        closed, asked, _ = cluster.nodes
+        [key] = keys_of(cluster, [closed], 1, b"far")
+        with asked.connect() as link:
+            require((link.call("SET", key, 1), link.call("WAIT", 1, 10_000)) == (b"OK", 1), "the first write")
+        network.close_port(closed.index, closed.cluster_port)
+        began = time.monotonic()
+        wait_until(lambda: asked.call("GET", key) == b"1", 45, "a failover")
+        context.note(f"a failover after {time.monotonic() - began:.1f} s")
+        require(asked.call("INCR", key) == 2, "a write at the new primary")
+        epoch, end = asked.status()["epoch"], time.monotonic() + 8
+        while time.monotonic() < end:
+            require(is_error(reply := closed.call("GET", key)), f"the replaced node replies {reply}")
+            require(len((status := asked.status())["members"]) == 2, f"it is back in epoch {status['epoch']}, after {epoch}")
+            time.sleep(0.2)
+        network.heal()
+        cluster.wait_ready(30)
+        require(closed.call("GET", key) == b"2", "the value after its return")
+        cluster.verify()
+
+
 @check(timeout=60, shards=(1,), only="fulmar")
 def the_last_two_stop_as_a_partition_heals(context):
     """Heartbeats get through before the topology does, so the junior does not know yet that it was removed."""

@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import sys
+import time
 
 from certificates import Certificates
 from checks import check
@@ -83,7 +84,8 @@ def operator(context):
 
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
-def a_member_with_a_foreign_certificate_is_reported(context):
+def a_member_with_a_foreign_certificate_is_reported_and_replaced(context):
+    """Only the restarted node notices it at first, since the other one still has its connections."""
     with Certificates() as made, Certificates() as foreign, Cluster(context, 3, start=False, tls_cluster="only") as cluster:
         healthy, _, odd = cluster.nodes
 
@@ -106,8 +108,32 @@ def a_member_with_a_foreign_certificate_is_reported(context):
         wait_until(healthy.listens, 15, "it listens again")
         wait_until(lambda: reported() == ([name], 1), 40, "the member is reported")
         require(f"no connection to {name}" in cluster.operator("status", node=healthy), "the status does not name it")
+        wait_until(lambda: healthy.call("MGET", *KEYS[:50]) == [None] * 50, 30, "all keys are served")
+        equal(len(healthy.status()["members"]), 2, "members")
         install(made)
-        wait_until(lambda: reported() == ([], 0), 30, "the report ends")
+        cluster.wait_ready(40)
+        equal(reported(), ([], 0), "the report")
+
+
+@check(timeout=90, shards=(1,), only="fulmar")
+def no_member_is_replaced_if_no_certificate_is_valid(context):
+    with Certificates() as made, Certificates() as foreign, Cluster(context, 3, start=False, tls_cluster="only") as cluster:
+        for node in cluster.nodes:
+            node.flags = files(made)
+        cluster.start()
+        for flag in "tls_cert_file", "tls_key_file":
+            shutil.copy(files(foreign)[flag], files(made)[flag])
+        for node in cluster.nodes:
+            node.signal(signal.SIGHUP)
+        # The first forwarded commands need new connections.
+        for node in cluster.nodes:
+            wait_until(lambda node=node: node.call("MGET", *KEYS[:50]) and len(node.status()["unreachable"]) == 2, 30, "the reports")
+        time.sleep(4)
+        require(not any(node.log_lines("gives up its ranges") for node in cluster.nodes), "a node has fallen silent")
+        equal(len(cluster.nodes[0].status()["members"]), 3, "members")
+        # They could not drain.
+        for node in cluster.nodes:
+            node.kill()
 
 
 def start_with_tls_ports(cluster):

@@ -41,6 +41,8 @@ pub enum DatagramKind {
     Failover,
     /// The node with this id and incarnation has no room for the replies that it has announced room for until this time.
     Revocation,
+    /// The node with the first id can't connect to the members with the further ones.
+    Unreachable,
 }
 
 /// A datagram that is undamaged and comes from a node with the secret.
@@ -80,6 +82,7 @@ impl DatagramKind {
             Self::SavedRanges => 7,
             Self::Failover => 8,
             Self::Revocation => 9,
+            Self::Unreachable => 10,
         }
     }
 
@@ -94,6 +97,7 @@ impl DatagramKind {
             7 => Some(Self::SavedRanges),
             8 => Some(Self::Failover),
             9 => Some(Self::Revocation),
+            10 => Some(Self::Unreachable),
             _ => None,
         }
     }

@@ -9,7 +9,6 @@ use fulmar_cluster::{NodeId, Time};
 use fulmar_shard::Bug;
 
 use super::Control;
-use crate::cluster::serving::Serving;
 
 /// A core is busy if its turn has lasted this long. An idle one turns at each tick.
 const LONG_TURN_MS: u64 = 200;
@@ -31,14 +30,10 @@ pub(super) struct CoreWatch {
     /// The last announcement said that this node has too much work.
     was_overloaded: bool,
     announced_at: Time,
-    has_hung_core: bool,
+    pub(super) has_hung_core: bool,
 }
 
 impl Control<'_> {
-    pub(crate) fn has_hung_core(&self) -> bool {
-        self.core_watch.has_hung_core
-    }
-
     /// To be called once a tick.
     pub(crate) fn watch_cores(&mut self, now: Time) {
         let (watch, cores) = (&mut self.core_watch, &self.process.cores);
@@ -87,8 +82,7 @@ impl Control<'_> {
              raise --hang-timeout",
             turn_ms / 1_000
         );
-        self.shared.lease.set(Serving::Unconfirmed);
-        self.shared.set_down(true);
+        self.stop_serving();
     }
 
     fn announce_busy(&mut self, is_overloaded: bool, now: Time) {

@@ -11,6 +11,7 @@ mod core_watch;
 pub(crate) mod discovery;
 pub(crate) mod drain_report;
 mod founding;
+mod isolation;
 mod leaving;
 mod losses;
 mod moved_ranges;
@@ -48,6 +49,7 @@ use self::state::State;
 use self::users::UsersExchange;
 use crate::cluster::board::Work;
 use crate::cluster::operator_requests::{AdminRequest, AdminStatus};
+use crate::cluster::serving::Serving;
 use crate::cluster::shared::Shared;
 use crate::cluster::view::View;
 use crate::dispatch::Dispatcher;
@@ -126,6 +128,7 @@ pub(crate) struct Control<'n> {
     has_left: bool,
     wake_all: bool,
     core_watch: CoreWatch,
+    isolation: isolation::Isolation,
     /// When it began to leave the cluster.
     leaving_since: Option<Time>,
     /// The coordinator has yet to hear of that.
@@ -187,6 +190,7 @@ impl<'n> Control<'n> {
             has_left: false,
             wake_all: false,
             core_watch: CoreWatch::default(),
+            isolation: isolation::Isolation::default(),
             leaving_since: None,
             is_leave_due: false,
             left_at: None,
@@ -211,46 +215,39 @@ impl<'n> Control<'n> {
         self.coordinator.next_heartbeat()
     }
 
+    /// Whether this node lets the others take it for dead.
+    pub(crate) fn is_silent(&self, now: Time) -> bool {
+        self.core_watch.has_hung_core || self.isolation.silent_until.is_some_and(|at| now < at)
+    }
+
+    /// To be called when it falls silent.
+    fn stop_serving(&self) {
+        self.shared.lease.set(Serving::Unconfirmed);
+        self.shared.set_down(true);
+    }
+
     // --- what happened ---
 
     /// Handles a datagram, which may come from anyone.
     pub(crate) fn handle_datagram(&mut self, bytes: &[u8], now: Time) {
         self.take_restored(now);
         let cluster = self.coordinator.decided().map(|one| one.cluster());
-        match open_datagram(&self.shared.secret, bytes) {
-            Ok(datagram) if datagram.kind == DatagramKind::Heartbeat => {
+        let opened = open_datagram(&self.shared.secret, bytes);
+        match opened.map(|one| (one.kind, one.payload, one.cluster == cluster)) {
+            Ok((DatagramKind::Heartbeat, payload, _)) => {
                 // Most datagrams contain nothing new.
-                self.has_input |= self.coordinator.handle_datagram(now, datagram.payload);
+                self.has_input |= self.coordinator.handle_datagram(now, payload);
             }
-            Ok(datagram) if datagram.kind == DatagramKind::Busy => {
-                self.handle_busy(datagram.payload, now);
+            Ok((DatagramKind::Busy, payload, _)) => self.handle_busy(payload, now),
+            Ok((DatagramKind::Sentinel, payload, _)) => self.handle_sentinel(payload),
+            Ok((DatagramKind::StepDown, payload, _)) => self.handle_step_down(payload, now),
+            Ok((DatagramKind::Failover, payload, true)) => self.handle_failover(payload, now),
+            Ok((DatagramKind::Absence, payload, true)) => self.handle_absence(payload, now),
+            Ok((DatagramKind::SavedRanges, payload, true)) => {
+                self.handle_saved_ranges(payload, now);
             }
-            Ok(datagram) if datagram.kind == DatagramKind::Sentinel => {
-                self.handle_sentinel(datagram.payload);
-            }
-            Ok(datagram)
-                if datagram.kind == DatagramKind::Failover && datagram.cluster == cluster =>
-            {
-                self.handle_failover(datagram.payload, now);
-            }
-            Ok(datagram) if datagram.kind == DatagramKind::StepDown => {
-                self.handle_step_down(datagram.payload, now);
-            }
-            Ok(datagram)
-                if datagram.kind == DatagramKind::Absence && datagram.cluster == cluster =>
-            {
-                self.handle_absence(datagram.payload, now);
-            }
-            Ok(datagram)
-                if datagram.kind == DatagramKind::SavedRanges && datagram.cluster == cluster =>
-            {
-                self.handle_saved_ranges(datagram.payload, now);
-            }
-            Ok(datagram)
-                if datagram.kind == DatagramKind::Revocation && datagram.cluster == cluster =>
-            {
-                self.handle_revocation(datagram.payload, now);
-            }
+            Ok((DatagramKind::Revocation, payload, true)) => self.handle_revocation(payload, now),
+            Ok((DatagramKind::Unreachable, payload, true)) => self.handle_unreachable(payload, now),
             // The membership counts damaged, forged and foreign datagrams.
             _ if self.discovery.has_address() => {
                 self.discovery.membership.handle_datagram(bytes, now);
@@ -305,11 +302,14 @@ impl<'n> Control<'n> {
         self.take_restored(now);
         self.coordinator
             .set_frozen(self.shared.admin.is_frozen(now));
+        let was_isolated = self.isolation.silent_until.take().is_some();
         if self.shared.lease.take_stall() {
-            tracing::warn!(
-                "this node has stalled for {} ms, so the others may have considered it dead; look for CPU throttling or swapping",
-                self.shared.lease.unrenewed_ms(now)
-            );
+            if !was_isolated {
+                tracing::warn!(
+                    "this node has stalled for {} ms, so the others may have considered it dead; look for CPU throttling or swapping",
+                    self.shared.lease.unrenewed_ms(now)
+                );
+            }
             self.woken_at = Some(now);
             self.coordinator.confirm(now);
         }

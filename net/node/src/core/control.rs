@@ -37,6 +37,9 @@ impl<B: Backend> Core<'_, B> {
             control.announce_absence(now);
             control.announce_saved_ranges(now);
             control.tick_revocations(now);
+            if let Some(nodes) = self.dispatcher.nodes_mut() {
+                control.watch_isolation(now, nodes);
+            }
         }
         self.dispatcher.memory.tick();
         self.tick_nodes();
@@ -87,10 +90,11 @@ impl<B: Backend> Core<'_, B> {
         shared.is_some_and(|shared| shared.has_messages()) && self.takes_part()
     }
 
-    /// For the others, a node is down while it loads a snapshot or writes its last one, and while a core hangs.
+    /// For the others, a node is down while it loads a snapshot or writes its last one, and while it keeps silent.
     fn takes_part(&self) -> bool {
-        let has_hung_core = (self.control.as_ref()).is_some_and(|one| one.has_hung_core());
-        !self.process.snapshots.is_loading() && !self.has_drained() && !has_hung_core
+        let now = self.dispatcher.now().cluster_time();
+        let is_silent = (self.control.as_ref()).is_some_and(|one| one.is_silent(now));
+        !self.process.snapshots.is_loading() && !self.has_drained() && !is_silent
     }
 
     fn drive_control(&mut self) {

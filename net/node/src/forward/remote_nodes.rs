@@ -558,6 +558,12 @@ impl<'n> RemoteNodes<'n> {
             .want(Remote::Node(node).link_for(Purpose::Control), self.now)
     }
 
+    /// Has that link connected anew, if it is open.
+    pub(crate) fn renew_control_link(&mut self, node: NodeId) {
+        self.links
+            .renew(Remote::Node(node).link_for(Purpose::Control));
+    }
+
     pub(crate) fn take_wanted_links(&mut self) -> Vec<LinkName> {
         self.links.take_wanted(self.now)
     }

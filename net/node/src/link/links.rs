@@ -163,7 +163,11 @@ struct Link {
     grace_ms: u64,
     /// For a direct link that is replaced by a detour: the node through which that goes.
     replaced_by: Option<NodeId>,
+    /// How often it has failed since it was last open, and when that was first and last.
     failures: u32,
+    failed_at: (Time, Time),
+    /// It is to be broken at the next tick, to find out whether a new connection opens.
+    must_renew: bool,
 }
 
 /// The links of a core.
@@ -297,6 +301,8 @@ impl Links {
                 grace_ms: 0,
                 replaced_by: None,
                 failures: 0,
+                failed_at: (Time(0), Time(0)),
+                must_renew: false,
             });
             self.links.len() - 1
         })
@@ -385,7 +391,7 @@ impl Links {
             };
             let is_idle =
                 ended.was_open && now.ms_since(link.used_at) >= idle_ms_max && link.is_empty();
-            if silent_ms >= silent_ms_max + self.overload_ms || is_stuck {
+            if silent_ms >= silent_ms_max + self.overload_ms || is_stuck || link.must_renew {
                 self.fail(place, now, 0);
                 actions.push((id, LinkAction::Break, ended));
             } else if is_idle && !may_hold_commands {
@@ -655,6 +661,14 @@ impl Link {
     /// Resets a broken link, and starts the pause before the next attempt.
     fn fail(&mut self, now: Time, pause_ms_min: u64) {
         let pause_ms = (PAUSE_MS_MIN << self.failures.min(8)).min(PAUSE_MS_MAX);
+        self.failed_at = (
+            if self.failures == 0 {
+                now
+            } else {
+                self.failed_at.0
+            },
+            now,
+        );
         self.failures += 1;
         self.reset();
         self.state = State::Idle {
@@ -670,6 +684,7 @@ impl Link {
         self.unanswered = None;
         self.delivery = None;
         self.is_wanted = false;
+        self.must_renew = false;
         self.grace_ms = 0;
     }
 }

@@ -13,8 +13,9 @@ use crate::host::ConnectionId;
 
 /// How long such a link may take to open before another node is tried.
 const DETOUR_MS_MAX: u64 = 300;
-/// So many failures in a row take longer than the removal of a dead member.
-const UNREACHABLE_FAILURES: u32 = 8;
+/// A node is unreachable after so many failures in a row, if they span more time than the removal of a dead member takes.
+const UNREACHABLE_FAILURES: u32 = 3;
+const FAILING_MS: u64 = 3_000;
 /// They count for this long after the link was last needed.
 const UNREACHABLE_MS: u64 = 10_000;
 
@@ -107,12 +108,20 @@ impl Links {
         let failing = self.links.iter().filter(move |link| {
             link.name.relay.or(link.replaced_by).is_none()
                 && link.failures >= UNREACHABLE_FAILURES
+                && link.failed_at.1.ms_since(link.failed_at.0) >= FAILING_MS
                 && now.ms_since(link.used_at) < UNREACHABLE_MS
         });
         failing.filter_map(|link| match link.name.remote {
             Remote::Node(node) => Some(node),
             Remote::Seed(_) => None,
         })
+    }
+
+    /// Has an open link connected anew.
+    pub(crate) fn renew(&mut self, name: LinkName) {
+        let position = self.position_or_new(name);
+        let link = &mut self.links[position];
+        link.must_renew = matches!(link.state, State::Open(_));
     }
 
     /// Whether this link is a detour that does not replace the direct link, or no longer does.
