@@ -109,6 +109,9 @@ def streams(clients):
         time.sleep(0.02)
         clients.call(*command)
     equal(reader.reply(), [[b"s", [[b"3-0", [b"a", b"1"]]]]], "after a value of another type")
+    reader = clients.block("XREAD", "BLOCK", 0, "STREAMS", "{new}a", "{new}b", "+", "+")
+    clients.call("EVAL", "for at = 0, 1 do redis.call('XADD', KEYS[1], '2-' .. at, 'new', 1) end", 1, "{new}b")
+    equal(reader.reply(), [[b"{new}b", entries[1][0][1]]], "only the last entry")
 
 
 SCENES = (first_come_first_served, other_types_and_chains, ends_without_an_element, streams)

@@ -148,7 +148,10 @@ impl<'a> Read<'a> {
     fn start(&self, call: &mut Call<'_>, key: &[u8], text: &[u8]) -> Parsed<Option<Id>> {
         // One that has waited goes on with that, whatever its key has by now.
         if self.reader.is_none() && !call.keys.is_turn(key, KIND) {
-            return Id::parse(text).map(Some);
+            return match text {
+                b"+" => Ok(Some(Id::MAX)),
+                _ => Id::parse(text).map(Some),
+            };
         }
         let ends = match self.reader {
             Some((group, _)) => require_group(call, key, group, IN_XREADGROUP).map(|_| None)?,
@@ -465,7 +468,11 @@ impl<'a> Read<'a> {
             }
         }
         if parts.is_empty() {
-            let resolved = starts.iter().flatten().map(|id| format!("{id} "));
+            // Unlike `$`, `+` means the entry that is the last when the command is woken.
+            let resolved = (starts.iter().zip(self.ids)).filter_map(|(start, &text)| match text {
+                b"+" => Some("+ ".to_owned()),
+                _ => start.map(|id| format!("{id} ")),
+            });
             return failure.map_or_else(|| Ok(Some(resolved.collect())), Err);
         }
         let is_map = call.reply.nests_pairs();
