@@ -157,7 +157,12 @@ impl<'p> Follower<'p> {
         {
             let Some(command) = command else { continue };
             let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-            let Ok(spec) = lookup(&args) else { continue };
+            let spec = match lookup(&args) {
+                Ok(spec) => spec,
+                Err(_) if is_replconf(&args) => continue,
+                // The source sends no reads, so a command that Fulmar lacks is a write.
+                Err(_) => return true,
+            };
             let is_by_client = match spec.name {
                 "select" => {
                     self.database = number(args[1]).unwrap_or(self.database);
@@ -242,7 +247,7 @@ impl<'p> Follower<'p> {
                 return Ok(());
             }
             // The source asks for an acknowledgement, since a client waits for its replicas.
-            _ if first.eq_ignore_ascii_case(b"REPLCONF") => {
+            _ if is_replconf(args) => {
                 return self.apply().map(|()| drop(self.replica.acknowledge()));
             }
             // Each concerns a part of the cluster, and would hit the keys of others in the target.
@@ -310,6 +315,20 @@ impl<'p> Follower<'p> {
     /// For a command without keys, which no copy of a key can make up for.
     fn apply_alone(&mut self, name: &'static str, args: &[&[u8]]) -> Done {
         self.apply()?;
+        // The source has accepted these libraries. The target may have its own, or those that another primary has sent.
+        let replacing;
+        let args = match (name, args) {
+            ("function|load", &[.., text]) => return self.loader.load_library(text),
+            ("function|restore", &[function, restore, payload, ref policy @ ..])
+                if !policy
+                    .iter()
+                    .any(|word| word.eq_ignore_ascii_case(b"FLUSH")) =>
+            {
+                replacing = [function, restore, payload, b"REPLACE"];
+                &replacing
+            }
+            _ => args,
+        };
         match (
             error_in(&self.loader.target.call(args, is_passing)?),
             name,
@@ -318,10 +337,8 @@ impl<'p> Follower<'p> {
             (Some(text), "swapdb" | "flushdb" | "flushall", _) => {
                 return Err(self.loader.target.node.refused(text).into());
             }
-            // Each primary of a cluster sends the same change of the libraries.
-            (Some(error), "function|load" | "function|restore" | "function|delete", _)
-                if self.is_cluster
-                    && (error.contains("already exists") || error.contains("not found")) => {}
+            // Each primary of a cluster sends the same deletion.
+            (Some(error), "function|delete", _) if error.contains("not found") => {}
             (Some(error), ..) => self.progress.leave_out(args[0], &error),
             (None, "flushdb" | "flushall", _) => self
                 .doubts
@@ -413,4 +430,8 @@ impl<'p> Follower<'p> {
         );
         Ok(())
     }
+}
+
+fn is_replconf(args: &[&[u8]]) -> bool {
+    (args.first()).is_some_and(|name| name.eq_ignore_ascii_case(b"REPLCONF"))
 }

@@ -256,14 +256,16 @@ impl<'p> Loader<'p> {
         }
     }
 
-    fn load_library(&mut self, text: &[u8]) -> Done {
+    pub(super) fn load_library(&mut self, text: &[u8]) -> Done {
         self.flush()?;
         let reply = self
             .target
             .call(&[b"FUNCTION", b"LOAD", b"REPLACE", text], is_passing)?;
         let first_line = text.split(|&byte| byte == b'\n').next().unwrap_or_default();
         error_in(&reply).inspect(|error| self.progress.leave_out(first_line, error));
-        if let redis::Value::BulkString(name) = reply {
+        if let redis::Value::BulkString(name) = reply
+            && !self.libraries.contains(&name)
+        {
             self.libraries.push(name);
         }
         Ok(())

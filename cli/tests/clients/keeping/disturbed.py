@@ -8,7 +8,7 @@ import time
 from checks import Context, check
 from cluster import Cluster
 from harness import Server, require, wait_until
-from keeping.data import send_all
+from keeping.data import LIBRARY, send_all
 from keeping.migration import ONCE, following, is_following, switch, tool
 from resp import Connection
 
@@ -91,6 +91,22 @@ def a_slot_moves_without_keys(context):
         for node in source.nodes:
             node.call("CLUSTER", "SETSLOT", 0, "NODE", heir)
         require_end(followers, 3, "resharding")
+
+
+@check(timeout=60, **ONCE)
+def a_followed_library_replaces_the_targets_own(context):
+    of_redis = Context(context.referee, context.referee, context.configuration, context.long, context.seed)
+    with Cluster(of_redis, 3, replicas=0) as source, context.serve() as server, Connection(server.port) as target:
+        for node in source.nodes:
+            node.call("CONFIG", "SET", "cluster-node-timeout", 60_000, "repl-diskless-sync-delay", 0)
+        source.wait_ready()
+        target.ok("FUNCTION", "LOAD", LIBRARY.replace("42", "0"))
+        follower = following(context, source.nodes[0].port, server.port)
+        wait_until(lambda: is_following(follower), 30, "it follows")
+        for node in source.nodes:
+            node.call("FUNCTION", "LOAD", LIBRARY)
+        switch(follower)
+        require(target.ok("FCALL", "answer", 0) == 42, "the target has kept its own library")
 
 
 @check(timeout=60, **ONCE)
