@@ -10,7 +10,9 @@ use crate::node::{Node, NodeError};
 
 /// Copies differ, or the requested operation did not complete.
 const UNWELL: u8 = 1;
-/// A node is unreachable or refuses the request. Exit code 2 is for usage errors.
+/// The arguments are invalid. This is clap's code too.
+pub(crate) const INVALID: u8 = 2;
+/// A node is unreachable or refuses the request.
 pub(crate) const FAILED: u8 = 3;
 /// Ctrl-C. An operation of the cluster continues.
 const INTERRUPTED: u8 = 130;

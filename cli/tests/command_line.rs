@@ -98,6 +98,20 @@ fn shells_learn_all_commands_and_flags() {
 }
 
 #[test]
+fn invalid_arguments_have_their_own_exit_code() {
+    let plan = "plan --data 1TB --rps 1k --value-size 1KiB";
+    for (line, code) in [
+        ("cluster rebalance --limit 0".to_owned(), 2),
+        (format!("{plan} --write-share 2"), 2),
+        (format!("{plan} --compression-ratio 0.5"), 2),
+        (format!("{plan} --layout whole"), 1),
+    ] {
+        let output = run(&mut fulmar(&Vec::from_iter(line.split(' '))));
+        assert_eq!(output.status.code(), Some(code), "{line}");
+    }
+}
+
+#[test]
 fn every_command_has_a_manual_page() {
     let directory = tempdir().expect("a directory");
     let pages = directory.path().join("share/man1");

@@ -66,7 +66,7 @@ enum Command {
         #[command(flatten)]
         target: Target,
         /// Maximum number of copies that each node fills at a time; each core then sends at most 32 MiB/s
-        #[arg(long, value_name = "N")]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         limit: Option<u16>,
         /// Start no new moves, but finish those in progress; run again without --cancel to resume
         #[arg(long, conflicts_with = "limit")]

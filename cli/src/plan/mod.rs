@@ -10,7 +10,8 @@ use clap::Args;
 
 use crate::settings::LayoutName;
 use crate::size::Size;
-use model::{Limit, Load, Plan, Usage};
+use crate::tool::INVALID;
+use model::{Limit, Load, NoPlan, Plan, Usage};
 
 /// With fewer primaries for each core, one more or less makes a large difference.
 const RANGES_PER_CORE_MIN: u64 = 2;
@@ -98,7 +99,10 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         }
         Err(error) => {
             errln!("fulmar: {error}");
-            ExitCode::FAILURE
+            match error {
+                NoPlan::Input | NoPlan::Ratio | NoPlan::NotForFlash => ExitCode::from(INVALID),
+                _ => ExitCode::FAILURE,
+            }
         }
     }
 }
