@@ -52,12 +52,12 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
     let info = info.unwrap_or_default();
     let has_last_keys = status.members.len() == 1 && info.contains(":keys=");
     let loses_all = has_last_keys && info.contains("snapshots_enabled:0");
-    let saves_all = has_last_keys && !loses_all;
-    if saves_all && waits {
-        stop::try_saving(&mut node).inspect_err(|_| {
+    let has_saved = has_last_keys
+        && !loses_all
+        && waits
+        && stop::try_saving(&mut node).inspect_err(|_| {
             errln!("fulmar: the last node has not saved a snapshot, so it was not stopped");
         })?;
-    }
     node.ask::<()>(&["DRAIN"])?;
     if loses_all {
         outln!(
@@ -127,7 +127,7 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
                 return Ok(Ending::Unwell);
             }
             outln!("{} is drained and has stopped", node.address());
-            if saves_all {
+            if has_saved {
                 outln!(
                     "It has saved a snapshot, and now adds the latest writes. Let its process end."
                 );

@@ -93,17 +93,17 @@ fn save(first: &mut Node, nodes: &mut [Node]) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Has a node save a snapshot, if this user may ask for that.
-pub(super) fn try_saving(node: &mut Node) -> Result<(), NodeError> {
+/// Has a node save a snapshot; false if this user may not ask for that.
+pub(super) fn try_saving(node: &mut Node) -> Result<bool, NodeError> {
     match node.query::<()>(&["SAVE"], SAVE_MAX) {
         // Stopping has never needed that right.
         Err(NodeError::Refused { address, text }) if text.starts_with("NOPERM") => {
             errln!(
                 "fulmar: {address}: this user may not run SAVE, so the node stops without that test; check its exit code"
             );
-            Ok(())
+            Ok(false)
         }
-        saved => saved,
+        saved => saved.map(|()| true),
     }
 }
 
