@@ -254,6 +254,18 @@ def a_backup_that_would_be_wrong_is_broken_off(context):
                 _ = cluster.nodes[1].kill() if layout == "spread" else link.ok("SWAPDB", 0, 1)
                 backup.communicate(timeout=25)
             require(backup.returncode and cluster.nodes[0].log_lines("a backup by SYNC was aborted"), f"in {layout} it counts as complete")
+            if layout == "spread":
+                later = subprocess.run(["redis-cli", "-p", str(cluster.nodes[0].port), "--rdb", "-"], capture_output=True, timeout=25, check=False)
+                require(later.returncode and cluster.nodes[0].log_lines("at a node that is away"), "a later backup counts as complete")
+
+
+@check(timeout=60, **ONCE)
+def each_node_of_a_whole_cluster_backs_up_all_keys(context):
+    with Cluster(context, 3, layout="whole") as cluster, context.serve() as server:
+        cluster.nodes[0].call("MSET", *range(200))
+        for node in cluster.nodes:
+            report = tool(context, server.port, "import", f"{back_up(node.client_port)}/dump.rdb")
+            require("imported 100 keys" in report, f"from {node}: {report}")
 
 
 @check(timeout=60, **ONCE)

@@ -149,6 +149,11 @@ impl Replication {
         led.filter(|copy| copy.gaps.expect_late_node()).count()
     }
 
+    /// Whether a range is one of those.
+    pub fn is_late(&self, range: Range) -> bool {
+        (self.copies.get(range)).is_some_and(|copy| copy.gaps.expect_late_node())
+    }
+
     /// How far each follower's core is behind.
     pub fn lags(&self, now: Time) -> impl Iterator<Item = Lag> + '_ {
         self.senders.iter().map(move |sender| {

@@ -272,6 +272,12 @@ impl<'s, 'k> Entry<'s, 'k> {
         self.shard.swaps_count
     }
 
+    /// Whether its range lacks keys that only an absent node has.
+    pub fn is_range_late(&self) -> bool {
+        let range = fulmar_cluster::Range::from_index(self.key.plain_range());
+        (self.shard.replication().zip(range)).is_some_and(|(all, range)| all.is_late(range))
+    }
+
     /// The first database behind its own that has keys in its range.
     pub fn next_database_of_range(&self) -> Option<u8> {
         let has_keys = |&number: &u8| {

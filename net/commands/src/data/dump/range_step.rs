@@ -15,6 +15,9 @@ use crate::table::declare::*;
 /// The error of `CLUSTER DUMPPART` for a read that can't go on.
 pub const READ_GIVEN_UP: &str = "a large key was replaced, heavily edited, or read too slowly";
 
+/// The error of `CLUSTER DUMPSTEP` for a range that can't be backed up in whole.
+pub const RANGE_IS_LATE: &str = "some keys are only at a node that is away";
+
 /// The cursor of a `CLUSTER DUMPPART` that only asks about the key.
 pub const NO_PART: i64 = -1;
 
@@ -30,6 +33,9 @@ pub(crate) fn step(call: &mut Call<'_>) -> Replied {
     let cursor = parse_cursor(call.args[3]).ok_or(CommandError::InvalidCursor)?;
     let room = call.keys.lend_for_parts();
     let (now, entry) = (call.keys.now(), call.keys.entry(call.args[2]));
+    if entry.is_range_late() {
+        return Err(CommandError::Other(RANGE_IS_LATE));
+    }
     let (mut found, mut bytes, mut flagged_count) = (Vec::new(), 0, 0);
     let next = entry.scan_range((cursor, KEYS_PER_STEP), &mut |item, footprint| {
         let is_cheap =

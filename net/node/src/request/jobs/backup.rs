@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use fulmar_cluster::{Epoch, FormatLevel, Range, Time};
-use fulmar_commands::rdb::{Dialect, Entry, NO_PART, Writer, Written};
+use fulmar_commands::rdb::{Dialect, Entry, NO_PART, RANGE_IS_LATE, Writer, Written};
 use fulmar_commands::server::{Backup, NO_REDIS_REPLICAS};
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::CommandError;
@@ -86,9 +86,10 @@ pub(super) fn begin(
     } else if view.is_some_and(|view| view.topology().format_level() < FormatLevel::BACKUPS) {
         return Err(CommandError::Other("SYNC needs format level 4; use `fulmar export`").into());
     }
-    let is_meant = |range| {
-        !client.state.is_cluster_client || view.is_none_or(|view| view.owner(range) == Owner::Own)
-    };
+    // To `redis-cli --rdb`, each node beside a sole primary is a replica of all keys.
+    let is_for_all = !client.state.is_cluster_client
+        || client.state.backup.is_some() && view.is_some_and(|view| view.sole_owner().is_some());
+    let is_meant = |range| is_for_all || view.is_none_or(|view| view.owner(range) == Owner::Own);
     let mark = format!(
         "{:020}{:020}",
         dispatcher.host().random(),
@@ -333,6 +334,10 @@ impl Transfer {
         match next_token(&mut rest)? {
             Token::Array(_) if self.large.is_empty() => self.take_step(rest, room),
             Token::Array(_) => self.take_part(rest),
+            Token::Error(text) if text.ends_with(RANGE_IS_LATE.as_bytes()) => {
+                self.give_up(RANGE_IS_LATE);
+                Some(())
+            }
             Token::Error(text) => {
                 self.failure = String::from_utf8_lossy(text).into();
                 // The key has changed since its step, so the other way may work.

@@ -19,7 +19,7 @@ pub use self::reader::{read, read_libraries, read_payload};
 pub use self::values::{is_stream, is_string, is_timed_hash};
 pub use self::writer::{Dialect, Writer, Written};
 pub use super::payload::seal_joined;
-pub use super::range_step::{NO_PART, READ_GIVEN_UP};
+pub use super::range_step::{NO_PART, RANGE_IS_LATE, READ_GIVEN_UP};
 
 const IDLE_TIME: u8 = 248;
 const DEADLINE_MS: u8 = 252;
