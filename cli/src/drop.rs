@@ -36,7 +36,7 @@ impl Arguments {
             return Err("a pattern that begins with * matches keys of any prefix; count them with --dry-run, then use --force".into());
         }
         let (mut node, mut line, mut count) = (self.target.connect()?, Line::new()?, 0);
-        let mut ending = Ok(Ending::Well);
+        let (mut ending, lacked_quorum) = (Ok(Ending::Well), node.lacks_quorum());
         for part in 0..PARTS_COUNT {
             if line.is_terminal {
                 line.show(format!("{}, {count} keys", bar(part, PARTS_COUNT)));
@@ -73,6 +73,13 @@ impl Arguments {
             "{verb} {count} keys{}",
             if is_whole { "" } else { " so far" }
         );
+        if is_whole && (lacked_quorum || node.lacks_quorum()) {
+            errln!(
+                "fulmar: {} has had no quorum, so some keys may be missed or come back; run this again once it has one",
+                node.address()
+            );
+            return Ok(Ending::Unwell);
+        }
         Ok(ending?)
     }
 }

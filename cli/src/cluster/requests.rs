@@ -59,6 +59,11 @@ impl Node {
         self.query(&[&["CLUSTER"], words].concat(), REPLY_MAX)
     }
 
+    /// Whether it says that it has no quorum. A single server does not, and a user may lack the right to ask.
+    pub(crate) fn lacks_quorum(&mut self) -> bool {
+        self.status().is_ok_and(|status| !status.has_quorum())
+    }
+
     /// The address of the primary of all keys, if its cluster has one.
     pub(crate) fn sole_primary(&mut self) -> Result<Option<String>, NodeError> {
         Ok(self.status()?.sole_primary_address())

@@ -99,7 +99,13 @@ pub(super) fn run(mut node: Node, attempts: u32) -> Result<Ending, NodeError> {
         &of(Verdict::Moving),
     );
     report("have no primary that answers", &of(Verdict::Missing));
-    Ok(if open.is_empty() {
+    if !status.has_quorum() {
+        outln!(
+            "{} has no quorum, so these may not be the cluster's copies",
+            node.address()
+        );
+    }
+    Ok(if open.is_empty() && status.has_quorum() {
         Ending::Well
     } else {
         Ending::Unwell

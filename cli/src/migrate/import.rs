@@ -155,7 +155,7 @@ impl Import {
         let ending = progress.watch(sources.addresses().into_iter().map(job).collect())?;
         // The scan and the mirror have watched a cluster of Fulmar, and its first node may be gone.
         if matches!(ending, Ending::Well) && !(is_cluster && is_fulmar) {
-            self.sources()?.confirm(&sources, self.follow)?;
+            self.sources()?.confirm(&sources, self.follow, progress)?;
         }
         Ok(ending)
     }

@@ -103,6 +103,35 @@ impl Losses {
         if has_failed {
             say!("a node of Fulmar has failed meanwhile, so its last writes may be lost");
         }
-        evicted_count > 0 || has_failed
+        let lacked_quorum = self.has_any("cluster_provisional")
+            || now.has_any("cluster_provisional")
+            || now.rise_since(self, "cluster_divergences") > 0;
+        if lacked_quorum {
+            say!("a node of Fulmar has had no quorum, so the writes that it took may be discarded");
+        }
+        let is_demoted = self
+            .members()
+            .zip(now.members())
+            .any(|((_, before), (_, after))| is_demoted(before, after));
+        if is_demoted {
+            say!(
+                "{} has been a replica meanwhile, so its keys may have been replaced",
+                first.address()
+            );
+        }
+        evicted_count > 0 || has_failed || lacked_quorum || is_demoted
     }
+}
+
+/// Whether a Redis has become a replica between two replies to INFO. One that was promoted again keeps its former primary's id.
+fn is_demoted(before: &str, after: &str) -> bool {
+    let has_changed = |name| {
+        info_field(before, name)
+            .zip(info_field(after, name))
+            .filter(|(old, new)| old != new)
+    };
+    info_field(before, "fulmar_version").is_none()
+        && (has_changed("role").is_some()
+            || has_changed("master_replid2")
+                .is_some_and(|(_, id)| id.bytes().any(|digit| digit != b'0')))
 }

@@ -58,7 +58,13 @@ fn next_with_keys(server: &mut Pipeline, first: u64) -> Done<Option<u64>> {
     let Ok(info) = String::from_redis_value(reply) else {
         return Ok(Some(first));
     };
-    Ok(databases_in(&info).find(|&one| one >= first))
+    // A node of Fulmar lists only its own keys.
+    let others = Losses::read(&mut server.node);
+    let infos = others.members().map(|(_, info)| info).chain([&*info]);
+    Ok(infos
+        .flat_map(databases_in)
+        .filter(|&one| one >= first)
+        .min())
 }
 
 /// The databases with keys, from the reply to INFO.

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use redis::{FromRedisValue, Value};
 
 use super::pipeline::Pipeline;
+use super::progress::Progress;
 use super::{Done, Failure, info_field, scan};
 
-pub(super) const RESHARDED: &str = "the source cluster has had a resharding or a failover, so keys may be missing; flush the target, and begin again";
+pub(super) const RESHARDED: &str = "the source cluster has had a resharding or a failover, so keys may be missing; once no slot is being moved, flush the target and begin again";
 
 pub(super) struct Sources {
     /// Ranges of slots with the addresses of their primaries, or one server.
@@ -53,7 +54,7 @@ impl Sources {
     }
 
     /// Checks that those from which an import began still have all keys and, if it `follows`, all writes.
-    pub(super) fn confirm(&self, earlier: &Self, follows: bool) -> Done {
+    pub(super) fn confirm(&self, earlier: &Self, follows: bool, progress: &Progress) -> Done {
         let is_detached =
             !self.is_fulmar && earlier.is_linked.is_some() && self.is_linked.is_none();
         if self.owners != earlier.owners {
@@ -64,6 +65,10 @@ impl Sources {
                     .to_owned(),
             ))
         } else {
+            if earlier.is_linked == Some(false) {
+                let what = "the latest writes or all keys, since the source is a replica that has lost its primary";
+                progress.leave_out_unnamed(what.to_owned());
+            }
             Ok(())
         }
     }

@@ -110,6 +110,50 @@ def a_followed_library_replaces_the_targets_own(context):
 
 
 @check(timeout=60, **ONCE)
+def no_tool_succeeds_without_a_quorum(context):
+    with Cluster(context, 3) as cluster, context.serve_referee() as source, Connection(source.port) as link:
+        link.ok("MSET", *range(200))
+        *others, alone = cluster.nodes
+        for node in others:
+            node.pause()
+        wait_until(lambda: alone.status()["branch_founder"], 15, "it serves alone", 0.1)
+        for args in ("import", "--scan", "--from", f"redis://127.0.0.1:{source.port}"), ("drop", "1*"), ("cluster", "verify"):
+            require("no quorum" in (report := tool(context, alone.port, *args, exit_code=1)), report)
+        for node in cluster.nodes:
+            node.kill()
+
+
+@check(timeout=60, **ONCE)
+def a_replica_without_its_primary_is_no_complete_source(context):
+    with context.serve_referee() as source, Connection(source.port) as link, context.serve() as server:
+        link.ok("SET", "old", 1)
+        link.ok("REPLICAOF", "127.0.0.1", server.port)
+        report = tool(context, server.port, "import", "--from", f"redis://127.0.0.1:{source.port}", exit_code=1)
+        require("imported 1 keys" in report and "lost its primary" in report, report)
+
+
+@check(timeout=60, **ONCE)
+def an_export_notices_that_its_target_has_become_a_replica(context):
+    with (context.serve() as server, Connection(server.port) as link, context.serve_referee() as empty,
+          context.serve_referee() as target, Connection(target.port) as other):
+        link.ok("SET", "key", 1)
+        follower = Server.spawn([context.server, "export", "--follow", "--to", f"redis://127.0.0.1:{target.port}",
+                                 "--node", f"127.0.0.1:{server.port}"])
+        wait_until(lambda: is_following(follower), 30, "it follows")
+        other.ok("REPLICAOF", "127.0.0.1", empty.port)
+        follower.signal(signal.SIGINT)
+        require(follower.wait(30) == 1 and "has been a replica" in follower.output("stdout"), follower.log_tail())
+
+
+@check(timeout=60, **ONCE)
+def an_export_misses_no_database_of_another_node(context):
+    with Cluster(context, 2, layout="whole") as cluster, cluster.nodes[0].connect() as link:
+        send_all(link, [("SELECT", 2), ("SET", "key", 1), ("ACL", "SETUSER", "default", "-select")])
+        for node in cluster.nodes:
+            require("database 2" in (report := tool(context, node.port, "export", f"{node.directory}/dump.rdb", exit_code=1)), report)
+
+
+@check(timeout=60, **ONCE)
 def a_switch_waits_for_the_last_write(context):
     """Also if the connection on which it asks for that breaks just then."""
     with context.serve_referee() as source, Connection(source.port) as link, context.serve() as server, Connection(server.port) as target:
