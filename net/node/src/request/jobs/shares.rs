@@ -48,6 +48,9 @@ pub(super) fn begin_set(
             .databases()
             .find(database.0.into(), "A share of a DB")?;
     }
+    if context.dispatcher.nodes().is_some() && context.dispatcher.view().is_none() {
+        return Err(CommandError::ClusterDown.into());
+    }
     let level = if rule.is_confirmed {
         FormatLevel::CONFIRMATIONS
     } else {
