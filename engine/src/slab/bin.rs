@@ -69,6 +69,13 @@ impl Slab {
             .max(bytes);
     }
 
+    /// Counts memory towards the peak that the share is about to get.
+    pub(crate) fn expect_bytes(&mut self, share: ShareId, coming_bytes: usize) {
+        let bytes = self.pages_of(share) * PAGE_BYTES + coming_bytes;
+        let peak = &mut self.peak_bytes[share.index()];
+        *peak = bytes.max(*peak);
+    }
+
     #[inline]
     pub(crate) fn spares_stubs_of(&self, bin: Bin) -> bool {
         bin.has_stubs() && !self.has_many_stubs(bin.share)

@@ -108,6 +108,16 @@ def an_edit_that_adds_megabytes_waits_for_the_disk(context):
             require(link.ok("DBSIZE") == 3_200 * count, f"{edit[0]} has left {link.ok('DBSIZE')} keys")
 
 
+@check(timeout=60, **ONCE)
+def a_new_share_loses_no_cold_keys(context):
+    with flash_flags(max_memory="64MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
+        send_all(link, (("SET", f"key:{number}", value(number, 4_000)) for number in range(25_000)))
+        time.sleep(0.5)
+        link.ok("SHARE", "SET", "keys", "PREFIX", "key:", "MIN", "8mb")
+        time.sleep(2)
+        require(link.ok("DBSIZE") == 25_000, f"{link.ok('DBSIZE')} keys are left")
+
+
 def swap_long_value(context, pages_count):
     with flash_flags(max_memory="64MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
         flood(link, "page", range(pages_count))

@@ -32,11 +32,10 @@ impl Cache {
             DEVIATIONS * ((count * (SAMPLES_COUNT - count) / SAMPLES_COUNT).isqrt() + count.min(1))
         };
         for (share, [coming, leaving]) in ShareId::all().zip(counts).take(self.ledgers.len()) {
-            self.set_stray_bytes(
-                share,
-                Strays::Coming,
-                coming.saturating_sub(margin(coming)) * bytes_per_sample,
-            );
+            let coming_bytes = coming.saturating_sub(margin(coming)) * bytes_per_sample;
+            self.set_stray_bytes(share, Strays::Coming, coming_bytes);
+            // Its stubs come first, and must not be evicted for being most of it.
+            self.slab.expect_bytes(share, coming_bytes);
             self.set_stray_bytes(
                 share,
                 Strays::Leaving,
