@@ -144,6 +144,14 @@ pub trait ShardSet: Held {
         Ok(())
     }
 
+    /// Like [`pause`](Self::pause), before a step that needs memory. It also waits while making room would outrun the disk.
+    ///
+    /// # Errors
+    /// The same.
+    fn await_room(&mut self) -> Result<(), CommandError> {
+        self.pause()
+    }
+
     /// False if none of them is replicated.
     fn may_have_copies(&self) -> bool {
         true

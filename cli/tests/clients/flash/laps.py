@@ -108,6 +108,18 @@ def an_edit_that_adds_megabytes_waits_for_the_disk(context):
             require(link.ok("DBSIZE") == 3_200 * count, f"{edit[0]} has left {link.ok('DBSIZE')} keys")
 
 
+@check(timeout=120, **ONCE)
+def unions_and_sorts_wait_for_the_disk(context):
+    commands = [("SUNIONSTORE", "result", "one", "other"), ("SORT", "one", "STORE", "result"), ("SORT_RO", "one", "LIMIT", 0, 10), ("SUNION", "one")]
+    with flash_flags(max_memory="64MiB") as flags, context.serve(**flags) as server, Connection(server.port, 60) as link:
+        for count, command in enumerate(commands, 1):
+            flood(link, count, range(3_200))
+            send_all(link, [("SADD", key, *range(start, start + 1_000)) for key in ("one", "other") for start in range(0, 200_000, 1_000)])
+            link.ok(*command)
+            link.ok("DEL", "one", "other", "result")
+            require(link.ok("DBSIZE") == 3_200 * count, f"{command[0]} has left {link.ok('DBSIZE')} keys")
+
+
 @check(timeout=60, **ONCE)
 def a_new_share_loses_no_cold_keys(context):
     with flash_flags(max_memory="64MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:

@@ -254,6 +254,22 @@ def a_union_of_many_similar_sets_needs_little_memory(context):
         equal(link.ok("DBSIZE"), len(days) + 1, "keys")
 
 
+@check(timeout=120, **ONCE)
+def a_full_cache_computes_modest_replies(context):
+    with context.serve(max_memory=LIMIT) as server, Connection(server.port, 60) as link:
+        for command in ("SUNION", "set"), ("SINTER", "set", "set"), ("ZUNION", 1, "set"), ("SORT_RO", "set"):
+            send_all(link, [("SET", number, os.urandom(20_000)) for number in range(3_500)])
+            send_all(link, [("SADD", "set", *range(start, start + 1_000)) for start in range(0, 180_000, 1_000)])
+            count = link.ok("DBSIZE")
+            equal(len(link.ok(*command)), 180_000, command[0])
+            require(link.ok("DBSIZE") > count * 0.8, f"{command[0]} has left {link.ok('DBSIZE')} of {count} keys")
+        send_all(link, [("SET", number, os.urandom(20_000)) for number in range(3_500)])
+        send_all(link, [("SADD", "set", *range(start, start + 1_000)) for start in range(0, 180_000, 1_000)])
+        count = link.ok("DBSIZE")
+        require(is_error(link.call("SORT", "set", *("GET", "#") * 4), "OOM"), "a sort that can't fit")
+        require(link.ok("DBSIZE") > count * 0.95, f"the refused sort has left {link.ok('DBSIZE')} of {count} keys")
+
+
 @check(timeout=60, **ONCE)
 def the_queue_of_a_key_is_counted_once(context):
     used = []

@@ -16,7 +16,9 @@ use crate::arguments::{integer, is};
 use crate::table::declare::*;
 
 /// About what an element takes while it is sorted, beside its bytes.
-const ELEMENT_BYTES: usize = 96;
+const ELEMENT_BYTES: usize = 64;
+/// The same for each value that a `GET` pattern adds to the result.
+const VALUE_BYTES: usize = 32;
 /// Memory for what patterns find is reserved in steps of this size.
 const RESERVED_BYTES: usize = 64 << 10;
 
@@ -184,7 +186,7 @@ impl Finder<'_, '_> {
             Some(star) => self.read(pattern.split_at(star), element)?,
         };
         // The second copy is the reply.
-        self.unreserved_bytes += ELEMENT_BYTES + 2 * found.as_ref().map_or(0, Vec::len);
+        self.unreserved_bytes += 2 * found.as_ref().map_or(0, Vec::len);
         if self.unreserved_bytes >= RESERVED_BYTES {
             self.call.keys.reserve_for(
                 self.call.args[1],
@@ -241,24 +243,26 @@ fn elements(
     texts: &mut Texts,
 ) -> Parsed<(Vec<Item>, CollectionType)> {
     let key = call.args[1];
-    let (kind, ranks, bytes) = match call.keys.entry(key).peek() {
-        None => (CollectionType::List, 0..0, 0),
+    let (kind, ranks, bytes, chosen_count) = match call.keys.entry(key).peek() {
+        None => (CollectionType::List, 0..0, 0, 0),
         Some(Value::Collection(all))
             if !matches!(all.kind(), CollectionType::Hash | CollectionType::Stream) =>
         {
+            let chosen = sort.chosen_ranks(all.len());
             let ranks = match sort.keeps_order_of(all.kind()) {
-                true => sort.chosen_ranks(all.len()),
+                true => chosen.clone(),
                 false => 0..all.len(),
             };
-            (all.kind(), ranks.clone(), all.bytes_of(ranks))
+            (all.kind(), ranks.clone(), all.bytes_of(ranks), chosen.len())
         }
         Some(_) => return Err(CommandError::WrongType),
     };
     let len = ranks.len();
     call.keys.expect_work(len * (1 + sort.gets.len()))?;
     call.keys.expect_bytes(bytes)?;
+    let values_bytes = chosen_count * sort.gets.len() * VALUE_BYTES;
     call.keys
-        .reserve_for(key, 3 * bytes + len * ELEMENT_BYTES, purpose)?;
+        .reserve_for(key, 3 * bytes + len * ELEMENT_BYTES + values_bytes, purpose)?;
     call.keys.entry(key).read_collection(kind, |_| ())?;
     let mut items = Vec::with_capacity(len);
     texts.0.reserve(bytes);

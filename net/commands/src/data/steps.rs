@@ -138,27 +138,28 @@ impl Pause for AtOnce {}
 #[derive(Clone, Debug, Default)]
 pub(super) struct Texts(pub(super) Vec<u8>);
 
-/// One of [`Texts`].
+/// One of [`Texts`]: its start, and its length in the low bits. It is small, since millions of them are sorted.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct TextId {
-    start: usize,
-    end: usize,
-}
+pub(super) struct TextId(usize);
+
+const LENGTH_BITS: u32 = 24;
+/// Stands for this length and all greater ones. Such a text has its real length before it.
+const LONG: usize = (1 << LENGTH_BITS) - 1;
 
 impl Texts {
     #[inline]
     pub(super) fn push(&mut self, text: &[u8]) -> TextId {
+        if text.len() >= LONG {
+            self.0.extend(text.len().to_le_bytes());
+        }
         let start = self.0.len();
         self.0.extend_from_slice(text);
-        TextId {
-            start,
-            end: self.0.len(),
-        }
+        TextId(start << LENGTH_BITS | text.len().min(LONG))
     }
 
     #[inline]
     pub(super) fn prefetch(&self, id: TextId) {
-        Intent::Read.get(self.0.as_ptr().wrapping_add(id.start), 1);
+        Intent::Read.get(self.0.as_ptr().wrapping_add(id.0 >> LENGTH_BITS), 1);
     }
 
     #[inline(never)]
@@ -167,7 +168,11 @@ impl Texts {
     }
 
     pub(super) fn get(&self, id: TextId) -> &[u8] {
-        &self.0[id.start..id.end]
+        let (before, rest) = self.0.split_at(id.0 >> LENGTH_BITS);
+        match id.0 & LONG {
+            LONG => &rest[..usize::from_le_bytes(*before.last_chunk().expect("it was pushed"))],
+            len => &rest[..len],
+        }
     }
 }
 
@@ -205,6 +210,16 @@ mod tests {
                 .map(|text| key_of_text(text.as_bytes()))
                 .is_sorted_by(|one, next| one < next)
         );
+    }
+
+    #[test]
+    fn texts_of_any_length_come_back() {
+        let (mut texts, bytes) = (Texts::default(), vec![7; LONG + 1]);
+        let lengths = [0, LONG + 1, 1, LONG, LONG - 1, 0];
+        let ids = lengths.map(|len| texts.push(&bytes[..len]));
+        for (id, len) in ids.into_iter().zip(lengths) {
+            assert!(texts.get(id) == &bytes[..len], "{len} bytes");
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ use fulmar_shard::StagedChain;
 use fulmar_shard::{Budget, Held, Now, Outcome, Pace, Placement, Shard, ShardIndex, ShardSet};
 
 use super::held_shards::HeldShards;
+use super::room::WAIT_MS_MAX;
 use crate::process::Process;
 use crate::shards::token::Tokens;
 use crate::wire::form::{ReplyForm, with_sink};
@@ -147,6 +148,7 @@ impl<'n> Fiber<'n> {
                 placement,
                 database,
                 has_shortage: false,
+                lacks_room_since_ms: None,
             };
             let outcome = args.with_argv(|&argv| {
                 with_sink(form, &mut reply, |sink| {
@@ -195,6 +197,23 @@ struct PausingShards<'y, 'n> {
     placement: Placement<'n>,
     database: Database,
     has_shortage: bool,
+    /// Its steps share one wait for a disk that hangs.
+    lacks_room_since_ms: Option<u64>,
+}
+
+impl PausingShards<'_, '_> {
+    fn awaits_flash(&mut self) -> bool {
+        let budget = &self.process.budget;
+        if self.process.flash.is_none() || budget.has_spare_memory() {
+            return false;
+        }
+        for place in 0..self.count() {
+            if let Some(cache) = self.engine(place) {
+                cache.trim_segments();
+            }
+        }
+        budget.awaits_flash(self)
+    }
 }
 
 impl Held for PausingShards<'_, '_> {
@@ -220,6 +239,21 @@ impl ShardSet for PausingShards<'_, '_> {
             .until_us
             .map(drop)
             .ok_or(CommandError::Interrupted)
+    }
+
+    fn await_room(&mut self) -> Result<(), CommandError> {
+        self.pause()?;
+        while self.awaits_flash() {
+            let now_ms = self.process.host.boot_ms();
+            if now_ms >= *self.lacks_room_since_ms.get_or_insert(now_ms) + WAIT_MS_MAX {
+                return Ok(());
+            }
+            // The time slice ends now.
+            self.slice.until_us = Some(0);
+            self.pause()?;
+        }
+        self.lacks_room_since_ms = None;
+        Ok(())
     }
 
     fn budget(&self) -> Option<&Arc<Budget>> {

@@ -32,7 +32,7 @@ pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
 
 use crate::transfer::{Placed, StringTransfer, move_string};
 use crate::{
-    Account, Charge, Claim, Content, KeyEvent, LEASED_BYTES_MIN, Now, PREFETCH_KEYS_MAX,
+    Account, Charge, Claim, Content, Held, KeyEvent, LEASED_BYTES_MIN, Now, PREFETCH_KEYS_MAX,
     PrefetchBatch, Purpose, Shard, ShardSet, StagedChain, Writes,
 };
 
@@ -163,12 +163,14 @@ impl<'s> Keyspace<'s> {
     }
 
     fn reserve_long(&mut self, bytes: usize, purpose: Purpose) -> Result<(), CommandError> {
-        let copies = self
-            .copies
-            .get_or_insert_with(|| Charge::new(Account::Commands, self.shards.budget()));
-        copies
-            .reserve(bytes, purpose, self.shards)
-            .or(Err(CommandError::OutOfMemory))
+        let (copies, shards) = self.copies();
+        (copies.reserve(bytes, purpose, shards)).or(Err(CommandError::OutOfMemory))
+    }
+
+    /// The charge for the command's buffers, and the shards that make room for it.
+    fn copies(&mut self) -> (&mut Charge, &mut dyn Held) {
+        let new = || Charge::new(Account::Commands, self.shards.budget());
+        (self.copies.get_or_insert_with(new), self.shards)
     }
 
     /// The same for a copy of what `key` has, which is not evicted for it.

@@ -14,7 +14,7 @@ use fulmar_engine::{Collection, CollectionType, Direction, Draft, Element, Expir
 use fulmar_protocol::CommandError;
 
 use super::{Keyspace, Value};
-use crate::memory::{Account, Charge, Purpose};
+use crate::memory::Purpose;
 use crate::{CollectionEdit, KeyEvent, Pace, StagedChain};
 
 type Result<T = ()> = std::result::Result<T, CommandError>;
@@ -83,7 +83,7 @@ impl Target for Builder<'_, '_> {
                 .draft_editor(&mut self.draft);
             has_more = CollectionEdit::unlogged(&mut editor.ok_or(CommandError::Interrupted)?)
                 .repeat_within(work_max, &mut step)?;
-            self.keys.pause()?;
+            self.keys.shards.await_room()?;
         }
         Ok(())
     }
@@ -293,21 +293,23 @@ impl<'s> Keyspace<'s> {
         mut bytes: usize,
         purpose: Purpose,
     ) -> Result {
-        if purpose == Purpose::Work
-            && self.is_in_steps()
-            && Charge::new(Account::Commands, self.shards.budget()).may_reserve(
-                bytes,
-                purpose,
-                self.shards,
-            )
-        {
-            while bytes > STEP_BYTES {
-                self.keeping(key, |keys| keys.reserve_long(STEP_BYTES, purpose))?;
-                self.pause()?;
-                bytes -= STEP_BYTES;
-            }
+        let may_step = matches!(purpose, Purpose::Work | Purpose::Computed) && self.is_in_steps();
+        let (copies, shards) = self.copies();
+        if !(may_step && copies.may_reserve(bytes, purpose, shards)) {
+            return self.keeping(key, |keys| keys.reserve_long(bytes, purpose));
         }
-        self.keeping(key, |keys| keys.reserve_long(bytes, purpose))
+        while let step_bytes @ 1.. = bytes.min(STEP_BYTES) {
+            let is_reserved = self.keeping(key, |keys| {
+                let (copies, shards) = keys.copies();
+                // Other commands may have taken memory meanwhile.
+                copies.may_reserve(step_bytes, Purpose::Work, shards)
+                    && copies.reserve_allowed(step_bytes, purpose, shards).is_ok()
+            });
+            is_reserved.ok_or(CommandError::OutOfMemory)?;
+            self.shards.await_room()?;
+            bytes -= step_bytes;
+        }
+        Ok(())
     }
 
     pub(super) fn unstage_in_steps(&mut self, staged: StagedChain) -> Result<Vec<u8>> {

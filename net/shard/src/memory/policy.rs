@@ -35,6 +35,8 @@ pub(super) const RECORDS_FREE_BYTES: usize = 1 << 20;
 pub const SHORT_REPLY_BYTES: usize = 1 << 20;
 /// The replies that are on their way evict at most this fraction of the limit.
 const REPLY_DIVISOR: usize = 32;
+/// And this one with the memory for computing them, which is several times as much.
+const COMPUTED_DIVISOR: usize = 8;
 /// A forwarded pop is first offered this fraction of the room for replies, and at least what any client may leave unsent.
 const OFFER_DIVISOR: usize = 128;
 const OFFER_BYTES_MIN: usize = 256 << 10;
@@ -71,6 +73,8 @@ pub enum Purpose {
     Work,
     /// A reply: it gets what is free, then the loan, and then a little of the items' memory.
     Reply,
+    /// A reply, and the copies from which it is computed, as by a union or a sort. It may evict more than other replies.
+    Computed,
     /// A reply that can be sent while it is read instead, and so evicts nothing.
     ReplyInSteps,
     /// The next part of a reply whose length is not known.
@@ -85,7 +89,7 @@ impl Purpose {
         if is_reply_short {
             Self::Work
         } else {
-            Self::Reply
+            Self::Computed
         }
     }
 }
@@ -171,12 +175,22 @@ impl Charge {
         purpose: Purpose,
         held: &mut dyn Held,
     ) -> Result<(), Shortage> {
+        match self.may_reserve(bytes, purpose, held) {
+            true => self.reserve_allowed(bytes, purpose, held),
+            false => Err(Shortage::Full),
+        }
+    }
+
+    /// The same for a part of what [`may_reserve`](Self::may_reserve) has allowed.
+    pub(crate) fn reserve_allowed(
+        &mut self,
+        bytes: usize,
+        purpose: Purpose,
+        held: &mut dyn Held,
+    ) -> Result<(), Shortage> {
         let (Some(budget), before) = (self.budget.clone(), self.bytes()) else {
             return Ok(());
         };
-        if !budget.allows(bytes, purpose, held) {
-            return Err(Shortage::Full);
-        }
         if purpose != Purpose::Work {
             budget.lend(bytes);
         }
@@ -210,26 +224,25 @@ impl Budget {
     fn allows(&self, bytes: usize, purpose: Purpose, held: &mut dyn Held) -> bool {
         match purpose {
             Purpose::Work => self.fits_buffers(bytes),
-            Purpose::Reply | Purpose::ReplyInSteps => {
-                self.allows_reply(bytes, purpose == Purpose::Reply, held)
-            }
+            Purpose::Reply => self.allows_reply(bytes, self.limit() / REPLY_DIVISOR, held),
+            Purpose::Computed => self.allows_reply(bytes, self.limit() / COMPUTED_DIVISOR, held),
+            Purpose::ReplyInSteps => self.allows_reply(bytes, 0, held),
             Purpose::ReplyPart => {
                 let is_modest =
                     self.buffers_bytes() < self.loan_bytes_max() + self.limit() / REPLY_DIVISOR;
                 // The buffers of the link that brings the part are outside of the loan.
                 let owed_max = self.loan_bytes_max() + OVERDRAFT_BYTES_MIN / 2;
                 (is_modest || self.spare_bytes(0, held) > -owed_max.cast_signed())
-                    && self.allows_reply(bytes, true, held)
+                    && self.allows(bytes, Purpose::Reply, held)
             }
             Purpose::OnlyCopy => true,
         }
     }
 
-    fn allows_reply(&self, bytes: usize, may_evict: bool, held: &mut dyn Held) -> bool {
+    fn allows_reply(&self, bytes: usize, evicted_max: usize, held: &mut dyn Held) -> bool {
         let spare = self.spare_bytes(bytes.saturating_sub(self.loan_bytes_max()), held);
         let evicted = self.buffers_bytes().saturating_sub(self.loan_bytes_max());
-        let evicted_max =
-            usize::from(may_evict) * (self.limit() / REPLY_DIVISOR).saturating_sub(evicted);
+        let evicted_max = evicted_max.saturating_sub(evicted);
         // A short reply is served even while a long one has the loan.
         let lent_max = match bytes {
             ..=SHORT_REPLY_BYTES => self.uncovered_bytes_max(),

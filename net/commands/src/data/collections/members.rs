@@ -40,7 +40,8 @@ fn reserved_bytes(bytes: usize, count: usize, purpose: Purpose) -> usize {
     let list_bytes = count * size_of::<Member>();
     match purpose {
         Purpose::Work => bytes + 2 * list_bytes,
-        _ => 3 * (bytes + list_bytes),
+        // The reply takes the place of the second list, which only sorting needs.
+        _ => 2 * (bytes + list_bytes),
     }
 }
 
