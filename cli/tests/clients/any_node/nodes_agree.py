@@ -159,6 +159,17 @@ def news_passes_a_backlog_of_forwarded_writes(context):
             sent.result()
 
 
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_subscriber_that_becomes_plain_gets_the_events_of_all_nodes(context):
+    with Cluster(context, 2) as cluster, cluster.nodes[0].connect() as link:
+        other = cluster.nodes[1]
+        key = cluster.key_of(other)
+        other.call("CONFIG", "SET", "notify-keyspace-events", "E$")
+        pipeline(link, ("HELLO", 3), ("READONLY",), ("SUBSCRIBE", "__keyevent@0__:set"), ("CLUSTER", "PLAIN"))
+        other.call("SET", key, 1)
+        equal(link.reply()[2], key.encode(), "the event")
+
+
 def wait_for_events(node, classes, seconds):
     wait_until(lambda: node.call("CONFIG", "GET", "notify-keyspace-events")[1] == classes, seconds, "it has the setting", 0.2)
 

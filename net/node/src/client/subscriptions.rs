@@ -61,12 +61,19 @@ impl Names {
         names.take(most).cloned().collect()
     }
 
+    pub(crate) fn any(&self, is_meant: impl Fn(ChannelKind, &[u8]) -> bool) -> bool {
+        let has_one = |kind| {
+            self.sets[kind as usize]
+                .names
+                .iter()
+                .any(|name| is_meant(kind, name))
+        };
+        KINDS.into_iter().any(has_one)
+    }
+
     /// Whether a user may have all these subscriptions.
     pub(crate) fn are_allowed(&self, user: &User) -> bool {
-        KINDS.into_iter().all(|kind| {
-            let mut names = self.sets[kind as usize].names.iter();
-            names.all(|name| user.may_hear(name, kind == ChannelKind::Pattern))
-        })
+        !self.any(|kind, name| !user.may_hear(name, kind == ChannelKind::Pattern))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

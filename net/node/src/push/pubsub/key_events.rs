@@ -49,7 +49,11 @@ pub(crate) fn names_key_events(kind: ChannelKind, name: &[u8]) -> bool {
         .split(|byte| b"*?[\\".contains(byte))
         .next()
         .unwrap_or_default();
-    name.starts_with(PREFIX) || kind == ChannelKind::Pattern && PREFIX.starts_with(literal)
+    match kind {
+        ChannelKind::Channel => name.starts_with(PREFIX),
+        ChannelKind::Pattern => name.starts_with(PREFIX) || PREFIX.starts_with(literal),
+        ChannelKind::Shard => false,
+    }
 }
 
 /// The publisher of key events.

@@ -7,7 +7,7 @@
 
 use fulmar_cluster::{FormatLevel, NodeId, Time};
 use fulmar_commands::server::{
-    ChannelKind, ConnectionCommand, FunctionCommand, PubSubCommand, ScriptCommand,
+    ClusterCommand, ConnectionCommand, FunctionCommand, PubSubCommand, ScriptCommand,
 };
 use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::{Encoder, RespVersion};
@@ -87,11 +87,16 @@ pub(crate) fn news_of(
         add(LIBRARIES, &dispatcher.scripts.library_records());
     }
     let classes = || process.key_events.classes().to_bits().to_le_bytes();
-    if let ConnectionCommand::PubSub(PubSubCommand::Subscribe { kind, names }) = *command
-        && kind != ChannelKind::Shard
-        && client.gets_all_events(dispatcher.is_whole())
-        && names.iter().any(|name| names_key_events(kind, name))
-    {
+    let wants_events = match *command {
+        ConnectionCommand::PubSub(PubSubCommand::Subscribe { kind, names }) => {
+            names.iter().any(|name| names_key_events(kind, name))
+        }
+        ConnectionCommand::Cluster(ClusterCommand::Plain) => {
+            lock(&client.names).any(names_key_events)
+        }
+        _ => false,
+    };
+    if wants_events && client.gets_all_events(dispatcher.is_whole()) {
         process.key_events.add_plain_subscriber(client);
         add(LISTENING, &classes());
     }
