@@ -63,7 +63,7 @@ enum Command {
     Serve(Box<Settings>),
     /// Inspect or manage a running cluster.
     Cluster(cluster::Arguments),
-    /// Copy an RDB file or a running Redis, Valkey or memcached into Fulmar; exit with 1 if keys were left out.
+    /// Copy the keys of an RDB file or a running Redis, Valkey or memcached into Fulmar; exit with 1 if keys were left out.
     Import(migrate::Import),
     /// Copy all keys to an RDB file, or to a running Redis or Valkey; exit with 1 if keys were left out.
     Export(migrate::Export),
@@ -78,7 +78,7 @@ enum Command {
     /// Manage shares: groups of keys with their own memory limits and eviction policy.
     #[command(subcommand)]
     Share(share::Action),
-    /// Show traffic, memory, prefixes and nodes live.
+    /// Show a live view of traffic, memory, key prefixes and nodes.
     Top(top::Arguments),
     /// Estimate how many nodes a workload needs.
     Plan(plan::Arguments),

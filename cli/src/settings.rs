@@ -58,7 +58,7 @@ pub(crate) struct Settings {
     )]
     #[serde(deserialize_with = "file::bind", serialize_with = "file::bind_text")]
     bind: Option<Bind>,
-    /// Port for RESP, the Redis protocol; 0 picks a free port or, with --tls-port, disables plaintext RESP
+    /// Port for RESP, the Redis protocol; 0 picks a free port, but with --tls-port, 0 disables plaintext RESP
     /// [default: 6379]
     #[arg(long, env = "FULMAR_PORT")]
     port: Option<u16>,
@@ -192,7 +192,7 @@ pub(crate) struct Settings {
     /// [default: up to half of the machine's memory or cgroup limit]
     #[arg(long, value_name = "SIZE", env = "FULMAR_MAX_MEMORY")]
     max_memory: Option<Size>,
-    /// Number of databases for SELECT, at most 31; a cluster has one, or 16 with --layout whole [default: 16]
+    /// Number of databases for SELECT, at most 31; a spread cluster has 1, and --layout whole has 16 [default: 16]
     #[arg(long, value_name = "N", env = "FULMAR_DATABASES")]
     databases: Option<u8>,
     /// Maximum size of a value [default: 64MiB]
@@ -201,7 +201,7 @@ pub(crate) struct Settings {
     /// Return free memory to the operating system after it has been unused for this long; 0 means never [default: 10]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_RETURN_MEMORY_AFTER")]
     return_memory_after: Option<u32>,
-    /// Disconnect a client that does not read its replies once this much is buffered for it; 0 selects the default
+    /// Disconnect a client once its unread replies reach this size; 0 selects the default
     /// [default: a quarter of --max-memory]
     #[arg(long, value_name = "SIZE", env = "FULMAR_CLIENT_OUTPUT_BUFFER_LIMIT")]
     client_output_buffer_limit: Option<Size>,
@@ -217,7 +217,7 @@ pub(crate) struct Settings {
     /// Which keys to evict when memory is full [default: lru]
     #[arg(long, value_name = "POLICY", env = "FULMAR_EVICTION")]
     eviction: Option<EvictionPolicy>,
-    /// Define a share, a group of keys with its own memory limits, in the syntax of SHARE SET: 'shop PREFIX shop: MIN 30%'; may be repeated, or separated by semicolons
+    /// Define a share (a group of keys with its own memory limits) as in SHARE SET, such as 'shop PREFIX shop: MIN 30%'. For several shares, repeat the flag or use semicolons
     #[arg(
         long,
         value_name = "RULE",
@@ -229,7 +229,7 @@ pub(crate) struct Settings {
     /// Compress strings with dictionaries trained on the stored values [default: auto]
     #[arg(long, value_name = "WHEN", env = "FULMAR_COMPRESSION")]
     compression: Option<choices::Compression>,
-    /// Never compress the values of keys with these prefixes, or train dictionaries on them; separated by commas
+    /// Comma-separated key prefixes whose values are never compressed or used to train dictionaries
     #[arg(
         long,
         value_name = "PREFIXES",
@@ -237,7 +237,7 @@ pub(crate) struct Settings {
         value_delimiter = ','
     )]
     compression_exempt: Option<Vec<String>>,
-    /// Directory on an SSD; cold strings of 512 bytes and more go there instead of being evicted
+    /// Directory on an SSD; rarely used strings of 512 bytes or more go there instead of being evicted
     #[arg(long, value_name = "DIR", env = "FULMAR_FLASH_DIR")]
     #[arg(value_parser = OsStringValueParser::new().map(PathBuf::from))]
     #[serde(serialize_with = "file::path_text")]
@@ -256,12 +256,12 @@ pub(crate) struct Settings {
     /// Also write a snapshot this long after the last one, if anything has changed; 0 means never [default: 0]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_EVERY")]
     snapshot_every: Option<u32>,
-    /// Maximum age of a snapshot that is loaded after a crash, since an old one brings back deleted keys; 0 loads none
+    /// After a crash, load a snapshot only if it is younger than this, since an old one brings back deleted keys; 0 means never
     /// [default: 300, plus --snapshot-every, plus twice the time that saving takes; no limit for keys that may not be
     /// evicted]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_MAX_AGE")]
     snapshot_max_age: Option<u32>,
-    /// Serve clients while the snapshot loads. Evictable keys are misses until loaded; the most recently used load first
+    /// Serve clients while the snapshot loads. Reading an evictable key that is not loaded yet is a miss; the most recently used keys load first
     #[arg(
         long,
         env = "FULMAR_SERVE_WHILE_LOADING",
@@ -269,7 +269,7 @@ pub(crate) struct Settings {
         default_missing_value = "true"
     )]
     serve_while_loading: Option<bool>,
-    /// Sample keys and requests for PREFIXES and the live page [default: yes]
+    /// Sample keys and requests for the PREFIXES command and the live status page [default: yes]
     #[arg(long, value_name = "WHEN", env = "FULMAR_SAMPLING")]
     sampling: Option<Switch>,
     /// Characters at which PREFIXES splits key names into parts [default: :/|{}]
@@ -283,7 +283,7 @@ pub(crate) struct Settings {
     /// Reads and writes per second at which a key counts as hot; 0 disables detection [default: 1000]
     #[arg(long, value_name = "N", env = "FULMAR_HOT_KEY_RPS")]
     hot_key_rps: Option<u32>,
-    /// How long a write to a hot key waits for an unresponsive node that caches the key; at most 1000, 0 disables hot-key copies [default: 250]
+    /// How long a write to a hot key waits for an unresponsive node that has cached the key, at most 1000; with 0, nodes don't cache hot keys [default: 250]
     #[arg(long, value_name = "MS", env = "FULMAR_HOT_COPY_MS")]
     hot_copy_ms: Option<u16>,
     /// Disconnect clients that have been idle this long, unless they are blocked or subscribed; 0 means never
@@ -304,10 +304,10 @@ pub(crate) struct Settings {
     /// Number of entries in SLOWLOG, at most 10000 [default: 128]
     #[arg(long, value_name = "N", env = "FULMAR_SLOWLOG_MAX_LEN")]
     slowlog_max_len: Option<i64>,
-    /// Record events that take this long for LATENCY; 0 disables it [default: 0]
+    /// Add events that take this long to the LATENCY monitor; 0 disables it [default: 0]
     #[arg(long, value_name = "MS", env = "FULMAR_LATENCY_MONITOR_THRESHOLD")]
     latency_monitor_threshold: Option<i64>,
-    /// Answer BUSY once a script has held the needed shards this long; 0 means never [default: 5000]
+    /// Once a script has held its shards this long, reply BUSY to commands that need them; 0 means never [default: 5000]
     #[arg(
         long,
         value_name = "MS",
@@ -357,10 +357,10 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "PORT", env = "FULMAR_CLUSTER_PORT")]
     cluster_port: Option<u16>,
     /// Port advertised to cluster clients; 0 advertises the RESP port
-    /// [default: the RESP port + 10001; 0 if that is taken or --announce has a port]
+    /// [default: the RESP port + 10001; 0 if that port is in use or --announce includes a port]
     #[arg(long, value_name = "PORT", env = "FULMAR_CLUSTER_CLIENT_PORT")]
     cluster_client_port: Option<u16>,
-    /// Advertise each core to cluster clients as a primary, at the ports after --cluster-client-port; implies --cluster
+    /// Advertise each core to cluster clients as a primary with its own port, numbered upwards from --cluster-client-port + 1; implies --cluster
     #[arg(
         long,
         env = "FULMAR_CORE_PORTS",
@@ -368,7 +368,7 @@ pub(crate) struct Settings {
         default_missing_value = "true"
     )]
     core_ports: Option<bool>,
-    /// Nodes to join, by host and cluster port; a name stands for all its addresses. If omitted, a new node creates its
+    /// Nodes to join, by host and cluster port; a DNS name stands for all its addresses. If omitted, a new node creates its
     /// own cluster
     #[arg(
         long,
@@ -377,14 +377,14 @@ pub(crate) struct Settings {
         env = "FULMAR_JOIN"
     )]
     join: Option<Vec<String>>,
-    /// Create the cluster once N nodes have found each other. The first node in --join creates it; so does a node whose
-    /// --join lists only the others
+    /// Create the cluster once N nodes have found each other. It is created by the first node in --join, or by a node
+    /// that is not in its own --join list
     #[arg(long, value_name = "N", env = "FULMAR_BOOTSTRAP_EXPECT")]
     bootstrap_expect: Option<u16>,
-    /// Replicas per key range, 0 to 3; the founding node's value applies to the whole cluster [default: 1]
+    /// Replicas per key range, 0 to 3; all nodes use the value of the node that created the cluster [default: 1]
     #[arg(long, value_name = "N", env = "FULMAR_REPLICAS")]
     replicas: Option<u8>,
-    /// How keys are laid out over the nodes; the founding node's value applies until `fulmar cluster layout` [default: spread]
+    /// How keys are laid out over the nodes; set by the node that creates the cluster, and changed with `fulmar cluster layout` [default: spread]
     #[arg(long, value_name = "LAYOUT", env = "FULMAR_LAYOUT")]
     layout: Option<LayoutName>,
     /// Address to advertise to clients and other nodes [default: the first --bind address]
@@ -393,10 +393,10 @@ pub(crate) struct Settings {
     /// Failure domain of this node, such as a rack; copies are spread across zones
     #[arg(long, value_name = "NAME", env = "FULMAR_ZONE")]
     zone: Option<String>,
-    /// How many keys this node holds relative to other nodes; if all weights are equal, the nodes' memory limits are used instead [default: 1]
+    /// How many keys this node holds relative to other nodes; if all weights are equal, keys are divided in proportion to the nodes' memory limits [default: 1]
     #[arg(long, value_name = "N", env = "FULMAR_WEIGHT")]
     weight: Option<u16>,
-    /// Hold no keys: only vote and forward commands, as the small third machine of a cluster; needs --join
+    /// Hold no keys; only vote and forward commands. Meant for a small third node beside two data nodes; needs --join
     #[arg(
         long,
         env = "FULMAR_VOTE_ONLY",
@@ -411,25 +411,25 @@ pub(crate) struct Settings {
     /// What to do when this node cannot reach a quorum [default: serve]
     #[arg(long, value_name = "MODE", env = "FULMAR_MINORITY")]
     minority: Option<MinorityMode>,
-    /// What to do with a forwarded write if its primary fails before it answers; applies only below format level 3
+    /// What to do with a forwarded write if the primary fails before replying; applies only below format level 3
     /// [default: error]
     #[arg(long, value_name = "MODE", env = "FULMAR_UNANSWERED_WRITES")]
     unanswered_writes: Option<UnansweredWrites>,
     /// Delay before lost copies are rebuilt on other nodes; the cluster waits longer for a node that is saving or loading a snapshot [default: 60]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_REBUILD_DELAY")]
     rebuild_delay: Option<u64>,
-    /// How long a stopping node waits for others to take over its keys; if that is not enough, it exits with 4
-    /// [default: 20 after the last progress]
+    /// How long a stopping node waits for others to take over its keys; after that, it exits with code 4
+    /// [default: 20, counted from the drain's last progress]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_DRAIN_TIMEOUT")]
     drain_timeout: Option<u32>,
-    /// A node gives up its ranges when one of its cores is stuck for this long, even in a command [default: 60]
+    /// A node gives up its ranges when one of its cores is stuck for this long, even if a slow command is the cause [default: 60]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_HANG_TIMEOUT")]
     hang_timeout: Option<NonZeroU32>,
-    /// Throttle writes to keep the lag of responsive replicas below this, which bounds what a failover loses; 0 disables throttling
+    /// Throttle writes to keep the lag of responsive replicas below this limit, and so bound what a failover loses; 0 disables throttling
     /// [default: 250]
     #[arg(long, value_name = "MS", env = "FULMAR_MAX_REPLICA_LAG_MS")]
     max_replica_lag_ms: Option<u32>,
-    /// Keep the cluster's format level from rising above N; with 2, nodes can still be downgraded to 0.2 [default: 4]
+    /// Keep the cluster's format level from rising above N; with 2, nodes can still be downgraded to release 0.2 [default: 4]
     #[arg(long, value_name = "N", env = "FULMAR_FORMAT_LEVEL")]
     format_level: Option<u8>,
     /// File containing the secret shared by all nodes of the cluster

@@ -44,10 +44,10 @@ pub(crate) struct Rule {
     /// Maximum memory that the share may use on each node
     #[arg(long, value_name = "SIZE")]
     max: Option<OsString>,
-    /// Eviction policy of the share, such as noeviction [default: as the node's]
+    /// Eviction policy of the share, such as noeviction [default: the node's policy]
     #[arg(long)]
     policy: Option<OsString>,
-    /// With 'replicas', delay replies for the share's keys until replicas have the writes, so that no failover can undo them
+    /// With 'replicas', delay replies for the share's keys until replicas have the writes, so that no failover can undo those writes
     #[arg(long, value_name = "WHO")]
     confirm: Option<OsString>,
     #[command(flatten)]

@@ -48,7 +48,7 @@ enum Command {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Pause writes and stop the whole cluster. Each node saves a snapshot; restart them in any order
+    /// Pause writes and stop the whole cluster. Each node saves a snapshot; you can restart the nodes in any order
     Stop {
         #[command(flatten)]
         target: Target,
@@ -65,7 +65,7 @@ enum Command {
     Rebalance {
         #[command(flatten)]
         target: Target,
-        /// Maximum number of copies that each node fills at a time; each core then sends at most 32 MiB/s
+        /// Maximum number of ranges that each node receives at a time; with this flag, each core sends at most 32 MiB/s
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         limit: Option<u16>,
         /// Start no new moves, but finish those in progress; run again without --cancel to resume
@@ -75,13 +75,13 @@ enum Command {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Change the layout without downtime: spread the keys over all nodes, or give them one primary
+    /// Change the layout without downtime: spread the keys over all nodes, or make one node the primary of all keys
     Layout {
         /// The new layout
         layout: LayoutName,
         #[command(flatten)]
         target: Target,
-        /// Return once the change is decided, before the keys have moved
+        /// Return once the cluster has agreed on the change, before the keys have moved
         #[arg(long)]
         no_wait: bool,
     },

@@ -25,7 +25,7 @@ use crate::tool::{Ending, Target};
 
 #[derive(Args)]
 pub(crate) struct Export {
-    /// File to write; it appears only when it is complete. - for stdout
+    /// File to write; it appears only when it is complete. Use - for stdout
     #[arg(value_name = "FILE", required_unless_present = "to")]
     file: Option<PathBuf>,
     /// Running Redis, Valkey or Fulmar to copy the keys to: redis://HOST:PORT, optionally with USER:PASSWORD@, or rediss:// for TLS
@@ -51,7 +51,7 @@ pub(crate) struct Export {
     /// Private key for the client certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "to_cert_file")]
     to_key_file: Option<PathBuf>,
-    /// Keep the --to server up to date until Ctrl-C or SIGTERM, then report whether it is safe to switch clients to it. That server must be empty at the start
+    /// Keep the --to server up to date until Ctrl-C or SIGTERM, then report whether it is safe to switch clients to that server. It must be empty at the start
     #[arg(long, conflicts_with = "file")]
     follow: bool,
     /// Oldest server version that must be able to load the file

@@ -23,11 +23,11 @@ use crate::tool::{Ending, Target};
 
 #[derive(Args)]
 pub(crate) struct Import {
-    /// RDB file or append-only directory of Redis or Valkey, or Fulmar snapshots; may be gzipped; - for stdin
+    /// A Redis or Valkey RDB file or AOF directory, or Fulmar snapshots. Files may be gzipped; use - for stdin
     #[arg(value_name = "FILE", required_unless_present = "from")]
     file: Vec<PathBuf>,
-    /// Running server, or any node of a cluster: redis://HOST:PORT, optionally with USER:PASSWORD@, or rediss:// for TLS;
-    /// or memcached://HOST:PORT,...
+    /// Server to copy from, or any node of a cluster: redis://HOST:PORT, optionally with USER:PASSWORD@. Use rediss:// for
+    /// TLS, and memcached://HOST:PORT,... for memcached
     #[arg(
         long,
         value_name = "URL",
@@ -53,7 +53,7 @@ pub(crate) struct Import {
     /// Keep applying the source's writes until Ctrl-C or SIGTERM
     #[arg(long, conflicts_with = "file")]
     follow: bool,
-    /// Read the source by SCAN and DUMP even if it allows PSYNC, so that it does not fork
+    /// Use SCAN and DUMP even if the source allows PSYNC, so that the source does not fork
     #[arg(long, conflicts_with = "file")]
     scan: bool,
     /// Maximum number of bytes to copy per second; 0 for no limit. Does not limit the writes that --follow receives through PSYNC

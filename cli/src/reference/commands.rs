@@ -10,7 +10,7 @@ const HEAD: &str = "\
 # Commands
 
 A command without a note behaves as in Redis, apart from the [general differences](differences.md). That page also lists the missing commands. [Concepts](../concepts.md) explains terms such as *shard* and *range*.
-In the syntax, `[ ]` marks an optional part, `( | )` a choice, and `...` a part that can be repeated. In the column *cost*, N is the number of the key's elements, unless stated otherwise.
+In the syntax, `[ ]` marks an optional part, `( | )` a choice, and `...` a part that can be repeated. In the column *cost*, N is the number of elements in the key, unless stated otherwise.
 The column *rights* lists ACL categories. There, *like X* means that an ACL rule for the command X also applies to this command, unless a rule names this command itself.
 
 The column *spread* says where a command runs when a [plain client](differences.md#plain-clients) sends it to a cluster with the layout `spread`:
@@ -18,8 +18,8 @@ The column *spread* says where a command runs when a [plain client](differences.
 | word | the command is executed |
 |---|---|
 | key | at its key's node |
-| one node | only if its keys are on one node, which a common `{hash tag}` ensures; if they happen to be on different nodes, it gets `CROSSSLOT` |
-| any keys | at the nodes of its keys, atomically at each |
+| one node | at the node that has all its keys. If the keys are on different nodes, the command gets `CROSSSLOT`; a common `{hash tag}` prevents that |
+| any keys | at each node that has some of its keys; each node's part is atomic |
 | all nodes | at every node |
 | here | at the node that the client is connected to, unless a note says otherwise |
 | never | nowhere, since a spread cluster has only database 0 |

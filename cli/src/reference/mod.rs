@@ -13,9 +13,9 @@ use crate::tool::Target;
 fn settings() {
     let mut text = String::from(
         "# Settings\n\n\
-        Each setting of `fulmar serve` is a flag, an environment variable and a key of the TOML file, in this order of precedence.\n\
-        The last column says how a [running server](../tasks/configure.md#change-a-running-server) can change it; the others need a restart.\n\n\
-        A `SIZE` is bytes, or has a unit: `KiB`, `MiB`, `GiB`, `K`, `M` and `G` are binary, `KB`, `MB` and `GB` decimal.\n\
+        Each setting of `fulmar serve` can be given as a flag, an environment variable or a key in the TOML file, in this order of precedence.\n\
+        The last column says how to change the setting on a [running server](../tasks/configure.md#change-a-running-server). If that column is empty, a change needs a restart.\n\n\
+        A `SIZE` is a number of bytes, with an optional unit: `KiB`, `MiB`, `GiB`, `K`, `M` and `G` are binary, `KB`, `MB` and `GB` decimal.\n\
         `CONFIG SET` has Redis's units instead, in which `mb` is binary and `m` decimal.\n",
     );
     let (serve, mut topic) = (Settings::augment_args(Command::new("serve")), "");

@@ -56,9 +56,9 @@ pub(super) enum Switch {
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum DispatchMode {
-    /// Borrow the shard and run the command on the current core
+    /// Run the command on the current core if the shard is free
     Borrow,
-    /// Send the command to the shard's home core
+    /// Send the command to the core that owns the shard
     Message,
 }
 
@@ -96,7 +96,7 @@ pub(super) enum ReplicationInfo {
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum EvictionPolicy {
-    /// Evict the least recently used key of a size class (exact LRU)
+    /// Evict the least recently used among keys of similar size (exact LRU)
     #[serde(alias = "allkeys-lru", alias = "allkeys-random")]
     #[value(aliases = ["allkeys-lru", "allkeys-random"])]
     Lru,

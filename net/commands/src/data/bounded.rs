@@ -15,7 +15,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key [BYINT integer|BYFLOAT number] [LBOUND integer] [UBOUND integer] [SATURATE] \
             [(EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds) [ENX]|PERSIST]")
         .ruled_like("incrby")
-        .docs("8.8.0", "O(1)", "Add to a number if it stays within bounds, and set its time to live"),
+        .docs("8.8.0", "O(1)", "Add to a counter, optionally with bounds for the result and a new TTL"),
 ];
 
 #[derive(Default)]

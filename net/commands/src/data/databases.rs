@@ -42,7 +42,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("swapdb", 3), Group::Server, FAST, Repeat::Never, Keys::All(Merge::Ok), swap_db)
         .syntax("database database")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
-        .docs("4.0.0", "O(watched and awaited keys)", "Exchange the contents of two databases"),
+        .docs("4.0.0", "O(keys that clients watch or are blocked on)", "Exchange the contents of two databases"),
 ];
 
 fn db_size(call: &mut Call<'_>) -> Replied {

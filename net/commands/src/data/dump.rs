@@ -39,7 +39,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key milliseconds payload [REPLACE] [ABSTTL] [IDLETIME seconds|FREQ count]")
         .values(Span::one(3))
         .only_categories(&[Category::Keyspace, Category::Dangerous])
-        .docs("3.0.0", "O(bytes)", "RESTORE, as MIGRATE sends it to a cluster"),
+        .docs("3.0.0", "O(bytes)", "The form of RESTORE that Redis's MIGRATE sends to a cluster"),
 ];
 
 /// DUMP measures up to this many elements at once. Writers don't wait for such a DUMP.

@@ -19,19 +19,19 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("expire", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Seconds, Clock::FromNow))
         .syntax("key seconds [NX|XX|GT|LT]")
-        .docs("1.0.0", "O(1)", "Let a key expire in some seconds"),
+        .docs("1.0.0", "O(1)", "Give a key a TTL in seconds"),
     write(("pexpire", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Milliseconds, Clock::FromNow))
         .syntax("key milliseconds [NX|XX|GT|LT]")
-        .docs("2.6.0", "O(1)", "Let a key expire in some milliseconds"),
+        .docs("2.6.0", "O(1)", "Give a key a TTL in milliseconds"),
     write(("expireat", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Seconds, Clock::Unix))
         .syntax("key unix-seconds [NX|XX|GT|LT]")
-        .docs("1.2.0", "O(1)", "Let a key expire at a Unix time in seconds"),
+        .docs("1.2.0", "O(1)", "Make a key expire at a Unix time in seconds"),
     write(("pexpireat", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Milliseconds, Clock::Unix))
         .syntax("key unix-milliseconds [NX|XX|GT|LT]")
-        .docs("2.6.0", "O(1)", "Let a key expire at a Unix time in milliseconds"),
+        .docs("2.6.0", "O(1)", "Make a key expire at a Unix time in milliseconds"),
     read(("ttl", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Seconds, Clock::FromNow))
         .syntax("key")
         .tips(&["nondeterministic_output"])
@@ -42,14 +42,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.6.0", "O(1)", "Tell how many milliseconds a key has left"),
     read(("expiretime", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Seconds, Clock::Unix))
         .syntax("key")
-        .docs("7.0.0", "O(1)", "Tell a key's deadline in Unix seconds"),
+        .docs("7.0.0", "O(1)", "Tell when a key expires, as a Unix time in seconds"),
     read(("pexpiretime", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Milliseconds, Clock::Unix))
         .syntax("key")
-        .docs("7.0.0", "O(1)", "Tell a key's deadline in Unix milliseconds"),
+        .docs("7.0.0", "O(1)", "Tell when a key expires, as a Unix time in milliseconds"),
     write(("persist", 2), Group::Generic, FAST, Repeat::Never, CHANGED, persist)
         .syntax("key")
         .reads_strings(|_| true)
-        .docs("2.2.0", "O(1)", "Let a key never expire"),
+        .docs("2.2.0", "O(1)", "Clear a key's TTL, so that the key never expires"),
 ];
 
 /// NX, XX, GT and LT of EXPIRE: flags, since XX goes together with GT or LT.

@@ -40,7 +40,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.8.9", "O(1) for each element", "Add elements to a HyperLogLog"),
     read(("pfcount", -2), Group::HyperLogLog, SLOW, Keys::One(KeySpec::range(1, -1, 1, &["RW", "access"])), count)
         .syntax("key...")
-        .docs("2.8.9", "O(keys)", "Estimate the number of different elements of all keys"),
+        .docs("2.8.9", "O(keys)", "Estimate how many distinct elements the given keys have together"),
     write(("pfmerge", -2), Group::HyperLogLog, STORES, Repeat::Never,
         Keys::Together(&[KeySpec::at(1, &["RW", "access", "insert"]), KeySpec::range(2, -1, 1, &["RO", "access"])]), merge)
         .syntax("destination [key]...")

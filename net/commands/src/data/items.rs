@@ -19,12 +19,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .values(Span::one(2))
         .ruled_like("set")
         .reads_strings(|_| false)
-        .docs("7.4.0", "O(1)", "Set the value of a key, perhaps only if it has a certain version, and return the new version"),
+        .docs("7.4.0", "O(1)", "Store a string, optionally depending on the key's current version, and return the new version"),
     write(("delitem", -2), Group::String, FAST, Repeat::Never, Keys::first(&["RM", "delete"]), delete)
         .syntax("key [IFVERSION versions] [IFNOTVERSION versions]")
         .ruled_like("del")
         .reads_strings(|_| false)
-        .docs("7.4.0", "O(1)", "Delete a key, perhaps only if it has a certain version"),
+        .docs("7.4.0", "O(1)", "Delete a key, optionally depending on its version"),
 ];
 
 /// Each is `*` for any item, or versions between commas.

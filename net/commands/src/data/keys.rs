@@ -71,7 +71,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("object|idletime", 3), Group::Generic, SLOW, INSPECTED, idle_time)
         .syntax("key")
         .tips(&["nondeterministic_output"])
-        .docs("2.2.3", "O(keys of about the same age and size)", "Tell for how many seconds a key was not used"),
+        .docs("2.2.3", "O(keys of about the same age and size)", "Tell how many seconds ago a key was last used"),
     read(("object|refcount", 3), Group::Generic, SLOW, INSPECTED, |call| inspect(call, |_| Ok(1)))
         .syntax("key")
         .tips(&["nondeterministic_output"])

@@ -29,7 +29,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read((Access::Get.name(), 4), Group::String, FAST, Keys::first(&["RO", "access"]), |call| get(call, Access::Get))
         .syntax("key verb options")
         .ruled_like("get")
-        .docs("7.4.0", "O(1)", "Execute a read of a memcached client"),
+        .docs("7.4.0", "O(1)", "Read a key for a memcached client"),
     write((Access::Touch.name(), 4), Group::String, FAST, Repeat::Never, CHANGED, |call| get(call, Access::Touch))
         .syntax("key verb options")
         .replies_with_data()
@@ -40,7 +40,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .values(Span::one(4))
         .ruled_like("set")
         .reads_strings(extends_value)
-        .docs("7.4.0", "O(1)", "Store the value of a memcached client"),
+        .docs("7.4.0", "O(1)", "Store a value for a memcached client"),
     write((Access::Delete.name(), 4), Group::String, FAST, Repeat::Never, Keys::first(&["RM", "delete"]), delete)
         .syntax("key verb options")
         .ruled_like("del")
@@ -60,7 +60,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .ruled_like("flushdb")
-        .docs("7.4.0", "O(all keys)", "Remove all keys from the first database, now or after a delay"),
+        .docs("7.4.0", "O(all keys)", "Remove all keys from database 0, now or after a delay"),
 ];
 
 /// What a key has.

@@ -29,7 +29,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("1.0.0", "O(1)", "Subtract an integer from a counter"),
     write(("incrbyfloat", 3), Group::String, STORES.and(FAST), Repeat::Never, KEY, incr_by_float)
         .syntax("key number")
-        .docs("2.6.0", "O(1)", "Add a number that may have a fraction"),
+        .docs("2.6.0", "O(1)", "Add a floating-point number to a counter"),
 ];
 
 fn incr_by(call: &mut Call<'_>) -> Replied {

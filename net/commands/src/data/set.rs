@@ -24,7 +24,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .values(Span::from(2, 1))
         .replies_with_data_if(|args| has_word(&args[3..], "GET"))
         .reads_strings(reads_old)
-        .docs("1.0.0", "O(1)", "Store a string, perhaps on a condition or with a TTL"),
+        .docs("1.0.0", "O(1)", "Store a string, optionally with a condition or a TTL"),
     write(("getset", 3), Group::String, STORES.and(FAST), Repeat::Never,
         Keys::first(&["RW", "access", "update"]), get_set)
         .syntax("key value")
@@ -42,13 +42,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key seconds value")
         .values(Span::one(3))
         .reads_strings(|_| false)
-        .docs("2.0.0", "O(1)", "Store a string for some seconds"),
+        .docs("2.0.0", "O(1)", "Store a string with a TTL in seconds"),
     write(("psetex", 4), Group::String, STORES, Repeat::Always,
         Keys::first(&["OW", "update"]), |call| set_for(call, Unit::Milliseconds))
         .syntax("key milliseconds value")
         .values(Span::one(3))
         .reads_strings(|_| false)
-        .docs("2.6.0", "O(1)", "Store a string for some milliseconds"),
+        .docs("2.6.0", "O(1)", "Store a string with a TTL in milliseconds"),
     write(("mset", -3), Group::String, STORES, Repeat::Always,
         Keys::Apart(KeySpec::range(1, -1, 2, &["OW", "update"]), Merge::Ok), mset)
         .syntax("(key value)...")

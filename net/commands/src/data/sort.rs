@@ -38,7 +38,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .reads_other_keys(has_patterns)
         .only_categories(CATEGORIES)
         .replies_with_data_if(|args| !has_word(&args[2..], "STORE"))
-        .docs("1.0.0", "O(N log N)", "Order a key's elements by their values or by other keys, and return or store them"),
+        .docs("1.0.0", "O(N log N)", "Order a key's elements by their own values or by the values of other keys, and return or store the result"),
     read(("sort_ro", -2), Group::Generic, SLOW, Keys::Together(&[SOURCE]), |call| execute(call, false))
         .syntax("key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA]")
         .reads_other_keys(has_patterns)

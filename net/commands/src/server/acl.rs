@@ -20,7 +20,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("acl|cat", -2), Group::Server, SESSION,
         |args| Ok(Command::Acl(AclCommand::Cat { category: option(args)? })))
         .syntax("[category]")
-        .docs("6.0.0", "O(commands)", "Name all categories, or the commands of one"),
+        .docs("6.0.0", "O(commands)", "List all ACL categories, or the commands in one category"),
     server(("acl|deluser", -3), Group::Server, OPERATOR,
         |args| Ok(Command::Acl(AclCommand::DelUser { names: &args[2..] })))
         .syntax("user...")
@@ -28,7 +28,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("acl|dryrun", -4), Group::Server, OPERATOR,
         |args| Ok(Command::Acl(AclCommand::DryRun { name: args[2], args: &args[3..] })))
         .syntax("user command [argument]...")
-        .docs("7.0.0", "O(rules)", "Tell whether a user would be allowed a command"),
+        .docs("7.0.0", "O(rules)", "Tell whether a user would be allowed to run a command"),
     server(("acl|genpass", -2), Group::Server, SESSION, gen_pass)
         .syntax("[bits]")
         .docs("6.0.0", "O(1)", "Make a random password"),
@@ -43,7 +43,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("6.0.0", "O(users)", "Replace the users with those of the ACL file"),
     server(("acl|log", -2), Group::Server, OPERATOR, log)
         .syntax("[count|RESET]")
-        .docs("6.0.0", "O(count)", "Show or forget recent denials"),
+        .docs("6.0.0", "O(count)", "Show or clear the log of recently denied requests"),
     server(("acl|save", 2), Group::Server, OPERATOR, |_| Ok(Command::Acl(AclCommand::Save)))
         .docs("6.0.0", "O(users)", "Write the users to the ACL file"),
     server(("acl|setuser", -3), Group::Server, OPERATOR,

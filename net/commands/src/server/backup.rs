@@ -31,7 +31,7 @@ const SYNCS: Flags = Flags::ADMIN
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("replconf", -1), Group::Server, OPERATOR.and(Flags::ALLOW_BUSY), options)
         .syntax("[CAPA name] [RDB-ONLY 1] [RDB-FILTER-ONLY FUNCTIONS]")
-        .docs("3.0.0", "O(1)", "Announce a backup, as redis-cli --rdb does"),
+        .docs("3.0.0", "O(1)", "Tell the server that the next SYNC is for a backup, as redis-cli --rdb does"),
     job(("sync", 1), Group::Server, SYNCS)
         .docs("1.0.0", "O(all keys)", "Send a backup as an RDB file, and close the connection"),
     server(("psync", -3), Group::Server, SYNCS, |_| Err(NO_REDIS_REPLICAS))

@@ -14,7 +14,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .only_categories(&[])
         .docs("2.4.0", "That of the subcommand", "Inspect and control connections"),
     server(("client|id", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::Id)))
-        .docs("5.0.0", "O(1)", "Tell this connection's number"),
+        .docs("5.0.0", "O(1)", "Tell this connection's client id"),
     server(("client|core", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::Core)))
         .ruled_like("client|id")
         .tips(&["nondeterministic_output"])
@@ -28,7 +28,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("client|setinfo", 4), Group::Connection, SESSION, |args| client_set_info(&args[2..]))
         .syntax("(LIB-NAME name|LIB-VER version)")
         .ruled_like("client|setname")
-        .docs("7.2.0", "O(1)", "Note which library this client uses"),
+        .docs("7.2.0", "O(1)", "Record which library this client uses"),
     server(("client|info", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::Info)))
         .tips(&["nondeterministic_output"])
         .docs("6.2.0", "O(1)", "Describe this connection"),
@@ -39,13 +39,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("client|caching", 3), Group::Connection, SESSION,
         |args| Ok(Command::Client(ClientCommand::Caching { mode: args[2] })))
         .syntax("(YES|NO)")
-        .docs("6.0.0", "O(1)", "Say whether the next read is tracked"),
+        .docs("6.0.0", "O(1)", "Choose whether the next read is tracked for client-side caching"),
     server(("client|getredir", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::GetRedir)))
         .docs("6.0.0", "O(1)", "Tell which client gets this connection's invalidations"),
     server(("client|no-evict", 3), Group::Connection, OPERATOR,
         |args| Ok(Command::Client(ClientCommand::NoEvict { on: on_or_off(&args[2..])? })))
         .syntax("(ON|OFF)")
-        .docs("7.0.0", "O(1)", "Spare this client when memory is short"),
+        .docs("7.0.0", "O(1)", "Avoid disconnecting this client when memory is short"),
     server(("client|unblock", -3), Group::Connection, OPERATOR, |args| client_unblock(&args[2..]))
         .syntax("client-id [TIMEOUT|ERROR]")
         .docs("5.0.0", "O(log clients)", "End a client's blocking command"),
@@ -69,7 +69,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("(ON|OFF) [REDIRECT client-id] [BCAST [PREFIX prefix]...|OPTIN|OPTOUT] [NOLOOP]")
         .docs("6.0.0", "O(1) without prefixes", "Receive invalidations for a client-side cache"),
     server(("client|trackinginfo", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::TrackingInfo)))
-        .docs("6.2.0", "O(1)", "Describe this connection's tracking"),
+        .docs("6.2.0", "O(1)", "Describe this connection's CLIENT TRACKING settings"),
     server(("client|unpause", 2), Group::Connection, OPERATOR, |_| Ok(Command::Client(ClientCommand::Unpause)))
         .docs("6.2.0", "O(clients)", "End CLIENT PAUSE"),
     server(("client|help", 2), Group::Connection, ALWAYS, help)

@@ -28,7 +28,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |args| Ok(Command::Cluster(ClusterCommand::CountKeysInSlot { slot: args[2] })))
         .syntax("slot")
         .with_all_shards()
-        .docs("3.0.0", "O(keys of its range)", "Count this node's keys of a slot"),
+        .docs("3.0.0", "O(keys of its range)", "Count the keys that this node has in a slot"),
     server(("cluster|failover", -2), Group::Cluster, CLUSTER_CHANGE,
         |args| Ok(Command::Cluster(ClusterCommand::Failover { argv: args })))
         .syntax("[FORCE|TAKEOVER]")
@@ -38,7 +38,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("slot count")
         .with_all_shards()
         .tips(&["nondeterministic_output"])
-        .docs("3.0.0", "O(keys of its range)", "List this node's keys of a slot"),
+        .docs("3.0.0", "O(keys of its range)", "List the keys that this node has in a slot"),
     read(("cluster|keyversion", 3), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO"])), guards::reply_version)
         .reads_strings(|_| true)
         .syntax("key")
@@ -56,11 +56,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("cluster|delstep", -7), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, crate::data::matching::step)
         .syntax("key cursor count (DELETE|COUNT) pattern...")
         .ruled_like("cluster|reset")
-        .docs(FULMAR, "O(1)", "Internal: run one step of another node's DELMATCH in a key's range"),
+        .docs(FULMAR, "O(1)", "Internal: run one step of another node's DELMATCH, in the range that contains the given key"),
     read(("cluster|dumpstep", 4), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO", "access"])), crate::data::dump::range_step::step)
         .syntax("key cursor")
         .ruled_like("sync")
-        .docs(FULMAR, "O(1)", "Internal: dump the next keys of a key's range for another node's SYNC"),
+        .docs(FULMAR, "O(1)", "Internal: for another node's SYNC, dump the next keys of the range that contains the given key"),
     read(("cluster|dumppart", 4), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO", "access"])), crate::data::dump::range_step::part)
         .syntax("key cursor")
         .ruled_like("sync")
@@ -68,7 +68,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("cluster|myshardid", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::MyShardId)))
         .ruled_like("cluster|myid")
         .tips(&["nondeterministic_output"])
-        .docs("7.2.0", "O(1)", "Tell the shard id, which is the same at this node's RESP port and replica port"),
+        .docs("7.2.0", "O(1)", "Tell this node's Redis Cluster shard id, which is the same at its RESP port and its replica port"),
     server(("cluster|info", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::Info)))
         .tips(&["nondeterministic_output"])
         .docs("3.0.0", "O(1)", "Report the cluster's state as this node sees it"),
@@ -90,7 +90,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("cluster|shards", 2), Group::Cluster, Flags::STALE,
         |_| Ok(Command::Cluster(ClusterCommand::Map(ClusterMap::Shards))))
         .tips(&["nondeterministic_output"])
-        .docs("7.0.0", "O(ranges)", "Show the slot map by primary"),
+        .docs("7.0.0", "O(ranges)", "Show the slot map, grouped by primary"),
     server(("cluster|slaves", 3), Group::Cluster, CLUSTER_OPERATOR,
         |args| Ok(Command::Cluster(ClusterCommand::Replicas { id: args[2] })))
         .syntax("node-id")
@@ -101,12 +101,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |_| Ok(Command::Cluster(ClusterCommand::Map(ClusterMap::Slots))))
         .tips(&["nondeterministic_output"])
         .deprecated("7.0.0", "`CLUSTER SHARDS`")
-        .docs("3.0.0", "O(ranges)", "Show the slot map by slot range"),
+        .docs("3.0.0", "O(ranges)", "Show the slot map as a list of slot ranges"),
     server(("cluster|help", 2), Group::Cluster, ALWAYS, help)
         .docs("5.0.0", "O(1)", "List the subcommands"),
     server(("cluster|adopt", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Adopt)))
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Turn this node's side of a partition, which has no quorum, into a separate cluster"),
+        .docs(FULMAR, "O(1)", "Turn the minority side of a partition, to which this node belongs, into a separate cluster"),
     server(("cluster|branch", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Branch)))
         .ruled_like("cluster|failover")
         .docs(FULMAR, "O(1)", "For 10 seconds, allow this node to start serving without a quorum, despite --minority refuse"),
@@ -118,8 +118,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output"])
         .docs(
             FULMAR,
-            "O(keys of the ranges), in slices between other commands",
-            "Compute digests of the copies of ranges that this node has",
+            "O(keys of the ranges), in steps between which other commands run",
+            "Compute a checksum of this node's copy of each given range",
         ),
     server(("cluster|drain", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Drain)))
         .ruled_like("cluster|failover")
@@ -130,7 +130,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs(FULMAR, "O(1)", "Pause this node's writes for 3 seconds, so that all nodes can stop in a consistent state"),
     server(("cluster|plain", 2), Group::Cluster, ALWAYS_FAST, |_| Ok(Command::Cluster(ClusterCommand::Plain)))
         .ruled_like("cluster|keyslot")
-        .docs(FULMAR, "O(1)", "Let this connection use any key at this node"),
+        .docs(FULMAR, "O(1)", "Make this connection a plain client, which can use any key at this node"),
     server(("cluster|layout", -3), Group::Cluster, CLUSTER_CHANGE, |args| Ok(Command::Cluster(ClusterCommand::Layout(layout(&args[2..])?))))
         .syntax("(SPREAD|WHOLE) [FORCE]")
         .with_all_shards()
@@ -140,7 +140,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |args| Ok(Command::Cluster(ClusterCommand::Rebalance { options: &args[2..] })))
         .syntax("[LIMIT count|CANCEL]")
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Begin, slow down or cancel the moves of ranges"),
+        .docs(FULMAR, "O(1)", "Start, slow down or cancel the rebalancing of ranges across nodes"),
     server(("cluster|status", 2), Group::Cluster, CLUSTER_OPERATOR, |_| Ok(Command::Cluster(ClusterCommand::Status)))
         .with_all_shards()
         .ruled_like("cluster|replicas")

@@ -28,7 +28,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("[user] password")
         .docs("1.0.0", "O(passwords)", "Log in"),
     server(("reset", 1), Group::Connection, HANDSHAKE, |_| Ok(Command::Reset))
-        .docs("6.2.0", "O(1)", "Make the connection like a new one"),
+        .docs("6.2.0", "O(1)", "Return the connection to the state of a new connection"),
     server(("select", 2), Group::Connection, ALWAYS_FAST, |args| Ok(Command::Select { index: database(args[1])? }))
         .syntax("database")
         .docs("1.0.0", "O(1)", "Use another database"),

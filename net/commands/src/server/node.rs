@@ -36,7 +36,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("[FILTERBY (MODULE name|ACLCAT category|PATTERN pattern)]")
         .only_categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
-        .docs("7.0.0", "O(commands)", "Name the commands"),
+        .docs("7.0.0", "O(commands)", "List the names of the commands"),
     server(("command|getkeys", -4), Group::Server, ALWAYS,
         |args| Ok(Command::Command(CommandCommand::GetKeys { argv: &args[2..], with_flags: false })))
         .syntax("command argument...")
@@ -61,7 +61,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.0.0", "O(settings)", "Change settings"),
     server(("config|resetstat", 2), Group::Server, OPERATOR, |_| Ok(Command::ConfigResetStat))
         .with_all_shards()
-        .docs("2.0.0", "O(1)", "Set the counters to zero"),
+        .docs("2.0.0", "O(1)", "Set the statistics counters to zero"),
     server(("config|help", 2), Group::Server, ALWAYS, help)
         .docs("5.0.0", "O(1)", "List the subcommands"),
     job(("delmatch", -2), Group::Generic, Flags::WRITE)
@@ -74,7 +74,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .only_categories(&[Category::Dangerous])
         .ruled_like("info")
         .tips(&["nondeterministic_output"])
-        .docs("7.4.0", "O(nodes)", "Estimate the memory and the traffic of each pattern of keys"),
+        .docs("7.4.0", "O(nodes)", "Group keys by the pattern of their names, and estimate each group's memory and traffic"),
     job(("overview", -1), Group::Server, ALWAYS)
         .syntax("[LOCAL]")
         .only_categories(&[Category::Dangerous])
@@ -103,15 +103,15 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |args| Ok(Command::Latency(LatencyCommand::History { event: args[2] })))
         .syntax("event")
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
-        .docs("2.8.13", "O(1)", "List when an event was slow"),
+        .docs("2.8.13", "O(1)", "List the times at which an event had a latency spike"),
     server(("latency|latest", 2), Group::Server, OPERATOR, |_| Ok(Command::Latency(LatencyCommand::Latest)))
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
-        .docs("2.8.13", "O(1)", "Tell each event's last and longest delay"),
+        .docs("2.8.13", "O(1)", "Tell each event's latest and highest latency"),
     server(("latency|reset", -2), Group::Server, OPERATOR,
         |args| Ok(Command::Latency(LatencyCommand::Reset { events: &args[2..] })))
         .syntax("[event]...")
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
-        .docs("2.8.13", "O(1)", "Forget the delays of some events, or of all"),
+        .docs("2.8.13", "O(1)", "Clear the recorded latencies of the given events, or of all events"),
     server(("latency|help", 2), Group::Server, ALWAYS, help)
         .docs("2.8.13", "O(1)", "List the subcommands"),
     container("memory", Group::Server)
@@ -136,7 +136,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.2.12", "O(1)", "Count the logged slow commands"),
     server(("slowlog|reset", 2), Group::Server, OPERATOR, |_| Ok(Command::Slowlog(SlowlogCommand::Reset)))
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .docs("2.2.12", "O(entries)", "Forget the slow commands"),
+        .docs("2.2.12", "O(entries)", "Empty the log of slow commands"),
     server(("slowlog|help", 2), Group::Server, ALWAYS, help)
         .docs("6.2.0", "O(1)", "List the subcommands"),
     server(("info", -1), Group::Server, ALWAYS, |args| Ok(Command::Info { sections: &args[1..] }))
@@ -153,7 +153,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.6.0", "O(1)", "Tell the Unix time in seconds and microseconds"),
     server(("lolwut", -1), Group::Server, Flags::READONLY.and(FAST), |_| Ok(Command::Version))
         .syntax("[VERSION version]")
-        .docs("5.0.0", "O(1)", "Tell the version"),
+        .docs("5.0.0", "O(1)", "Tell the server's version"),
     server(("role", 1), Group::Server, SESSION.and(FAST), |_| Ok(Command::Role))
         .only_categories(&[Category::Admin, Category::Dangerous])
         .docs("2.8.12", "O(1)", "Tell whether this is a primary, a replica or a Sentinel"),
@@ -177,7 +177,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("module|help", 2), Group::Server, ALWAYS, help)
         .docs("5.0.0", "O(1)", "List the subcommands"),
     server(("monitor", 1), Group::Server, OPERATOR, |_| Ok(Command::Monitor))
-        .docs("1.0.0", "O(1)", "Receive a line for each command of other clients"),
+        .docs("1.0.0", "O(1)", "Receive a line for each command that other clients send"),
 ];
 
 /// The names that a client wants described. Each can add kilobytes to the reply.

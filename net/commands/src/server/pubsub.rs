@@ -22,7 +22,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |args| Ok(Command::PubSub(PubSubCommand::Unsubscribe { kind: ChannelKind::Channel, names: &args[1..] })))
         .syntax("[channel]...")
         .channels(Span::from(1, 1))
-        .docs("2.0.0", "O(channels)", "Leave some channels, or all"),
+        .docs("2.0.0", "O(channels)", "Unsubscribe from the given channels, or from all channels"),
     server(("psubscribe", -2), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Subscribe { kind: ChannelKind::Pattern, names: &args[1..] })))
         .syntax("pattern...")
@@ -32,17 +32,17 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |args| Ok(Command::PubSub(PubSubCommand::Unsubscribe { kind: ChannelKind::Pattern, names: &args[1..] })))
         .syntax("[pattern]...")
         .channels(Span::from(1, 1))
-        .docs("2.0.0", "O(patterns)", "Leave some patterns, or all"),
+        .docs("2.0.0", "O(patterns)", "Unsubscribe from the given patterns, or from all patterns"),
     server(("ssubscribe", -2), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Subscribe { kind: ChannelKind::Shard, names: &args[1..] })))
         .syntax("channel...")
         .channels(Span::from(1, 1))
-        .docs("7.0.0", "O(channels)", "Receive the messages of channels that belong to a slot"),
+        .docs("7.0.0", "O(channels)", "Receive the messages that SPUBLISH sends to the given channels"),
     server(("sunsubscribe", -1), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Unsubscribe { kind: ChannelKind::Shard, names: &args[1..] })))
         .syntax("[channel]...")
         .channels(Span::from(1, 1))
-        .docs("7.0.0", "O(channels)", "Leave some channels that belong to a slot, or all"),
+        .docs("7.0.0", "O(channels)", "Cancel the given SSUBSCRIBE subscriptions, or all of them"),
     server(("publish", 3), Group::PubSub, PUBSUB.and(Flags::FAST), |args| publish(args, false))
         .syntax("channel message")
         .channels(Span::one(1))
@@ -52,7 +52,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("channel message")
         .channels(Span::one(1))
         .texts()
-        .docs("7.0.0", "O(receivers)", "Send a message on a channel that belongs to a slot"),
+        .docs("7.0.0", "O(receivers)", "Send a message to a channel's SSUBSCRIBE subscribers"),
     container("pubsub", Group::PubSub)
         .docs("2.8.0", "That of the subcommand", "Inspect subscriptions"),
     server(("pubsub|channels", -2), Group::PubSub, PUBSUB, |args| channels(args, false))

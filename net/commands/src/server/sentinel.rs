@@ -23,7 +23,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.8.4", "O(1)", "Describe the master"),
     server(("sentinel|masters", 2), Group::Cluster, ALWAYS, |_| Ok(Command::Sentinel(SentinelCommand::Master, None)))
         .ruled_like(RULE)
-        .docs("2.8.4", "O(names)", "Describe the master once for each of its names"),
+        .docs("2.8.4", "O(names)", "Describe the master once for each name in --sentinel-names"),
     server(("sentinel|replicas", 3), Group::Cluster, ALWAYS, |args| Ok(Command::Sentinel(SentinelCommand::Replicas, Some(args[2]))))
         .syntax("name")
         .ruled_like(RULE)
@@ -46,7 +46,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("sentinel|failover", 3), Group::Cluster, OPERATOR, |args| Ok(Command::Sentinel(SentinelCommand::Failover, Some(args[2]))))
         .syntax("name")
         .ruled_like("cluster|failover")
-        .docs("2.8.4", "O(nodes)", "Hand all keys over to a replica, in the layout whole"),
+        .docs("2.8.4", "O(nodes)", "Make a replica the primary of all keys"),
     server(("sentinel|reset", 3), Group::Cluster, OPERATOR, |args| Ok(Command::Sentinel(SentinelCommand::Reset, Some(args[2]))))
         .syntax("pattern")
         .ruled_like("cluster|failover")

@@ -28,7 +28,7 @@ excuses! {
     Failover: "internals/cluster.md", "A failover loses the writes that the replica lacks.";
     LostRange: "tasks/cluster.md", "`lost` counts ranges that had no complete copy";
     IncompleteCopy: "internals/cluster.md", "The range counts as lost in the last three cases, even if a late copy brings its keys back.";
-    SpareCopy: "tasks/layouts.md", "it may finish moving a range to the dead node, and delete the copy on the old node";
+    SpareCopy: "tasks/layouts.md", "the cluster may finish the move and delete the copy on the old node";
     OtherSide: "tasks/cluster.md", "the branch's writes are discarded when the partition heals";
     OldSnapshot: "tasks/back-up.md", "it brings back values and locks that were deleted since";
     Invalidated: "guarantees.md", "The key is dropped even if the side with the quorum has written it since";
@@ -36,7 +36,7 @@ excuses! {
     LateCopy: "tasks/back-up.md", "Late keys come back one by one, so a transaction may be restored in part.";
     NoMerges: "internals/merges.md", "Below format level 4 nothing is merged";
     Evicted: "guarantees.md", "Each node evicts independently";
-    FailedStore: "reference/memcached.md", "a `set` that finds no memory removes the old value";
+    FailedStore: "reference/memcached.md", "a `set` that fails for lack of memory removes the key's old value";
     FailedGuardStore: "reference/guard.md", "Another caller may also be chosen if the first one fails to store its value for lack of memory.";
     FullMemory: "reference/memory.md", "Writes that need memory get `OOM`.";
     UsedUpReserve: "reference/memory.md", "and the like use the reserve, and get `OOM` only when the reserve is used up";
@@ -44,7 +44,7 @@ excuses! {
     FullDisk: "tasks/back-up.md", "or if the disk stalls for 30 s. Each failure is logged with its cause.";
     Unavailable: "reference/differences.md", "If the command has not reached its keys after 3 s, it gets `TRYAGAIN`.";
     SlowHandOver: "internals/cluster.md", "clients get TRYAGAIN within 3 s while the pause continues";
-    MovingKeys: "reference/commands.md", "it gets `TRYAGAIN` if nodes join or leave, or ranges move, while the transaction runs";
+    MovingKeys: "reference/commands.md", "gets `TRYAGAIN` if nodes join or leave, or ranges move, during that transaction";
     UnknownOutcome: "internals/cluster.md", "no primary of its range can be reached within its 3 s";
     PartialWrite: "reference/differences.md", "also gets `ERR outcome is unknown` if only some of those nodes execute it";
     Overtaken: "internals/cluster.md", "If its client has meanwhile written to the same key, it fails instead";
@@ -52,23 +52,23 @@ excuses! {
     RefusedRepeat: "internals/cluster.md", "may or may not have survived a failover, and its repetition is refused";
     LateWrite: "reference/differences.md", "Such a write may still be executed later, even after writes that the client sends on its new connection.";
     NoReceipts: "internals/cluster.md", "Below format level 3 there are no receipts";
-    BusyScript: "reference/scripts.md", "commands that need its shards get `BUSY`";
+    BusyScript: "reference/scripts.md", "commands that need the script's shards get `BUSY`";
     EndedScript: "reference/scripts.md", "a script gets only one second instead of `--script-time-limit`: if it is delaying a failover, or if its server is stopping";
     BusyNode: "internals/cluster.md", "Their forwarded commands and connections then wait for it.";
     SharedLink: "internals/cluster.md", "Reads go on, unless they share a [connection between nodes]";
     StalledNode: "internals/cluster.md", "it executes nothing until there is new contact";
-    FailingPipeline: "reference/differences.md", "Together, they wait at most 0.3 s for each node that they are forwarded to.";
+    FailingPipeline: "reference/differences.md", "together, they add at most 0.3 s per destination node";
     LapsedReservation: "reference/differences.md", "If a node takes too long to check its keys, `EXEC` gets `TRYAGAIN`.";
     LaggingReplica: "internals/cluster.md", "nobody waits for it until it answers again, so the bound does not hold for it";
     SlowLink: "internals/cluster.md", "A burst that is already confirmed takes as long as the link needs for it";
-    Unconfirmed: "tasks/confirm.md", "writes are refused after a failure until a new copy is filled";
+    Unconfirmed: "tasks/confirm.md", "writes are refused after a node fails, until a new replica has all the range's keys";
     FullReplica: "reference/memory.md", "If the replica is full and can evict nothing, it stops acknowledging the primary's writes to that range.";
     LostMessage: "reference/differences.md", "`PUBLISH` and `SPUBLISH` reach all reachable nodes";
     OldFormatLevel: "tasks/upgrade.md", "scans may miss keys that move";
     LateRights: "tasks/secure.md", "Other nodes get them when they return.";
-    LateInvalidation: "reference/differences.md", "may have missed changes, so that node also sends invalidations for the keys that its clients have read";
+    LateInvalidation: "reference/differences.md", "may have missed changes, so it too invalidates the keys that its clients have read";
     ClockJump: "reference/types.md", "Unlike keys, fields expire early or late if someone changes the system clock.";
-    ShiftedSnapshot: "tasks/back-up.md", "Setting the system clock between saving and loading shifts the TTLs.";
+    ShiftedSnapshot: "tasks/back-up.md", "If the system clock is changed between saving and loading, the TTLs shift.";
     JobOnItsWay: "tasks/queues.md", "a job that was on its way from that node to a worker is lost";
 }
 

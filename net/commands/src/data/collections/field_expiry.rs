@@ -23,19 +23,19 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("hexpire", -6), Group::Hash, FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Seconds, Clock::FromNow))
         .syntax("key seconds [NX|XX|GT|LT] FIELDS numfields field...")
         .ruled_like("hset")
-        .docs("7.4.0", EACH, "Let fields expire in some seconds"),
+        .docs("7.4.0", EACH, "Give fields a TTL in seconds"),
     write(("hpexpire", -6), Group::Hash, FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Milliseconds, Clock::FromNow))
         .syntax("key milliseconds [NX|XX|GT|LT] FIELDS numfields field...")
         .ruled_like("hset")
-        .docs("7.4.0", EACH, "Let fields expire in some milliseconds"),
+        .docs("7.4.0", EACH, "Give fields a TTL in milliseconds"),
     write(("hexpireat", -6), Group::Hash, FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Seconds, Clock::Unix))
         .syntax("key unix-seconds [NX|XX|GT|LT] FIELDS numfields field...")
         .ruled_like("hset")
-        .docs("7.4.0", EACH, "Let fields expire at a Unix time"),
+        .docs("7.4.0", EACH, "Make fields expire at a Unix time in seconds"),
     write(("hpexpireat", -6), Group::Hash, FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Milliseconds, Clock::Unix))
         .syntax("key unix-milliseconds [NX|XX|GT|LT] FIELDS numfields field...")
         .ruled_like("hset")
-        .docs("7.4.0", EACH, "Let fields expire at a Unix time in milliseconds"),
+        .docs("7.4.0", EACH, "Make fields expire at a Unix time in milliseconds"),
     write(("hpersist", -5), Group::Hash, FAST, Repeat::Never, UPDATED, persist)
         .syntax("key FIELDS numfields field...")
         .ruled_like("hset")
@@ -57,7 +57,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("hpexpiretime", -5), Group::Hash, FAST, READ, |call| ttl(call, Unit::Milliseconds, Clock::Unix))
         .syntax("key FIELDS numfields field...")
         .ruled_like("hexists")
-        .docs("7.4.0", EACH, "Tell the Unix times in milliseconds at which fields expire"),
+        .docs("7.4.0", EACH, "Tell when fields expire, as Unix times in milliseconds"),
     write(("hgetex", -5), Group::Hash, FAST, Repeat::Never, INCREMENTED, get_and_expire)
         .syntax("key [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|PERSIST] FIELDS numfields field...")
         .ruled_like("hincrby")
@@ -67,7 +67,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key [FNX|FXX] [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|\
             KEEPTTL] FIELDS numfields (field value)...")
         .ruled_like("hset")
-        .docs("8.0.0", EACH, "Give fields their values and a deadline"),
+        .docs("8.0.0", EACH, "Write values to fields, optionally with a TTL"),
     write(("hgetdel", -5), Group::Hash, FAST, Repeat::Never, POPPED, get_and_delete)
         .syntax("key FIELDS numfields field...")
         .ruled_like("hdel")

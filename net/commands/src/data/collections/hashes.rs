@@ -15,11 +15,11 @@ use crate::data::f80::{F80, NotFinite};
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("hset", -4), Group::Hash, FAST_STORES, Repeat::Never, UPDATED, set)
         .syntax("key (field value)...")
-        .docs("2.0.0", "O(log N) for each field", "Give fields their values, and count the new ones"),
+        .docs("2.0.0", "O(log N) for each field", "Write values to fields, and count the new fields"),
     write(("hmset", -4), Group::Hash, FAST_STORES, Repeat::Always, UPDATED, set_quietly)
         .syntax("key (field value)...")
         .deprecated("4.0.0", "`HSET`")
-        .docs("2.0.0", "O(log N) for each field", "Give fields their values"),
+        .docs("2.0.0", "O(log N) for each field", "Write values to fields"),
     write(("hsetnx", 4), Group::Hash, FAST_STORES, Repeat::Never, INSERTED, set_new)
         .syntax("key field value")
         .docs("2.0.0", "O(log N)", "Add a field unless it exists"),
@@ -28,10 +28,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.0.0", "O(log N) for each field", "Remove fields"),
     write(("hincrby", 4), Group::Hash, FAST_STORES, Repeat::Never, INCREMENTED, increment)
         .syntax("key field integer")
-        .docs("2.0.0", "O(log N)", "Add to a field's integer"),
+        .docs("2.0.0", "O(log N)", "Add an integer to a field's value"),
     write(("hincrbyfloat", 4), Group::Hash, FAST_STORES, Repeat::Never, INCREMENTED, increment_float)
         .syntax("key field number")
-        .docs("2.6.0", "O(log N)", "Add to a field's number"),
+        .docs("2.6.0", "O(log N)", "Add a floating-point number to a field's value"),
     read(("hget", 3), Group::Hash, FAST, READ, get)
         .syntax("key field")
         .docs("2.0.0", "O(log N)", "Read a field"),

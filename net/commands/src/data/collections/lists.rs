@@ -51,7 +51,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("1.2.0", "O(log N)", "Move a list's last element to the beginning of another"),
     write(("linsert", 5), Group::List, STORES, Repeat::Never, INSERTED, insert)
         .syntax("key (BEFORE|AFTER) pivot element")
-        .docs("2.2.0", "O(N) to find the pivot", "Add an element beside another"),
+        .docs("2.2.0", "O(N) to find the pivot", "Add an element just before or after the pivot element"),
     write(("lset", 4), Group::List, STORES, Repeat::Always, UPDATED, set)
         .syntax("key index element")
         .docs("1.0.0", "O(log N)", "Replace the element at an index"),

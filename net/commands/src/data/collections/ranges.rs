@@ -26,27 +26,27 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key start stop [WITHSCORES]")
         .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... REV`")
-        .docs("1.2.0", READING, "Read a range of ranks, highest score first"),
+        .docs("1.2.0", READING, "Read the members whose ranks are in a range, highest score first"),
     read(("zrangebyscore", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Score), FORWARD))
         .syntax("key min-score max-score [WITHSCORES] [LIMIT offset count]")
         .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... BYSCORE`")
-        .docs("1.0.5", READING, "Read a range of scores"),
+        .docs("1.0.5", READING, "Read the members whose scores are in a range"),
     read(("zrevrangebyscore", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Score), BACKWARD))
         .syntax("key max-score min-score [WITHSCORES] [LIMIT offset count]")
         .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... BYSCORE REV`")
-        .docs("2.2.0", READING, "Read a range of scores, highest first"),
+        .docs("2.2.0", READING, "Read the members whose scores are in a range, highest first"),
     read(("zrangebylex", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Name), FORWARD))
         .syntax("key min-name max-name [LIMIT offset count]")
         .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... BYLEX`")
-        .docs("2.8.9", READING, "Read a range of names"),
+        .docs("2.8.9", READING, "Read the members in a lexicographic range"),
     read(("zrevrangebylex", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Name), BACKWARD))
         .syntax("key max-name min-name [LIMIT offset count]")
         .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... BYLEX REV`")
-        .docs("2.8.9", READING, "Read a range of names, last first"),
+        .docs("2.8.9", READING, "Read the members in a lexicographic range, last first"),
     write(("zrangestore", -5), Group::SortedSet, STORES, Repeat::Never,
         Keys::Together(&[KeySpec::at(1, &["OW", "update"]), KeySpec::at(2, &["RO", "access"])]), store)
         .syntax("destination key (start stop|min-score max-score BYSCORE|min-name max-name BYLEX) [REV] [LIMIT offset count]")
@@ -56,19 +56,19 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.0.0", "O(log N)", "Count the members in a range of scores"),
     read(("zlexcount", 4), Group::SortedSet, FAST, READ, |call| count(call, Name))
         .syntax("key min-name max-name")
-        .docs("2.8.9", "O(log N)", "Count the members in a range of names"),
+        .docs("2.8.9", "O(log N)", "Count the members in a lexicographic range"),
     write(("zremrangebyrank", 4), Group::SortedSet, SLOW, Repeat::Never, REMOVED,
         |call| remove(call, Rank, KeyEvent::ZRemRangeByRank))
         .syntax("key start stop")
-        .docs("2.0.0", REMOVING, "Remove a range of ranks"),
+        .docs("2.0.0", REMOVING, "Remove the members whose ranks are in a range"),
     write(("zremrangebyscore", 4), Group::SortedSet, SLOW, Repeat::Never, REMOVED,
         |call| remove(call, Score, KeyEvent::ZRemRangeByScore))
         .syntax("key min-score max-score")
-        .docs("1.2.0", REMOVING, "Remove a range of scores"),
+        .docs("1.2.0", REMOVING, "Remove the members whose scores are in a range"),
     write(("zremrangebylex", 4), Group::SortedSet, SLOW, Repeat::Never, REMOVED,
         |call| remove(call, Name, KeyEvent::ZRemRangeByLex))
         .syntax("key min-name max-name")
-        .docs("2.8.9", REMOVING, "Remove a range of names"),
+        .docs("2.8.9", REMOVING, "Remove the members in a lexicographic range"),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -36,7 +36,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("5.0.0", "O(log² N) for each entry", "Remove entries"),
     write(("xsetid", -3), Group::Stream, STORES.and(FAST), Repeat::Never, UPDATED, set_id)
         .syntax("key id [ENTRIESADDED count] [MAXDELETEDID id]")
-        .docs("5.0.0", "O(log N)", "Set a stream's last id and its counts"),
+        .docs("5.0.0", "O(log N)", "Set a stream's last id, and optionally its count of added entries and its highest deleted id"),
     read(("xlen", 2), Group::Stream, FAST, Keys::first(&["RO"]), count)
         .syntax("key")
         .docs("5.0.0", "O(log N)", "Count a stream's entries"),

@@ -35,7 +35,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key group consumer idle-ms id [COUNT count] [JUSTID]")
         .tips(ANY_OUTPUT)
         .replies_with_data()
-        .docs("6.2.0", "O(log² N) for each entry", "Give the next idle entries to another consumer"),
+        .docs("6.2.0", "O(log² N) for each entry", "Find pending entries that have been idle long enough, and give them to another consumer"),
 ];
 
 fn acknowledge(call: &mut Call<'_>) -> Replied {

@@ -9,7 +9,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("xdelex", -5), Group::Stream, FAST, Repeat::Never, Keys::first(&["RW", "delete"]), |call| delete(call, None))
         .syntax("key [KEEPREF|DELREF|ACKED] IDS numids id...")
         .ruled_like("xdel")
-        .docs("8.2.0", "O(log² N) for each entry and group", "Remove entries, and optionally their references in groups"),
+        .docs("8.2.0", "O(log² N) for each entry and group", "Remove entries, and optionally drop them from the groups' lists of pending entries"),
     write(("xackdel", -6), Group::Stream, FAST, Repeat::Never, Keys::first(&["RW", "update", "delete"]), |call| delete(call, Some(call.args[2])))
         .syntax("key group [KEEPREF|DELREF|ACKED] IDS numids id...")
         .ruled_like("xdel")
