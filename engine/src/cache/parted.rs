@@ -94,9 +94,10 @@ impl Cache {
             .filter(|list| eviction != Eviction::Lru || list.kind() == ListKind::Main);
         // Sorting would take the ages of the items that are loaded into an empty list meanwhile.
         let counts = lists.map(|list| (list, self.lists.count(list)));
-        self.unsorted
-            .get_or_insert_default()
-            .extend(counts.filter(|&(_, count)| count > 0));
+        let unsorted = self.unsorted.get_or_insert_default();
+        unsorted.extend(counts.filter(|&(_, count)| count > 0));
+        // The last list is sorted first. Stubs must not be the only evictable items meanwhile.
+        unsorted.sort_by_key(|(list, _)| !list.bin().has_stubs());
     }
 
     /// That by which the share evicts in whose page an item lies.

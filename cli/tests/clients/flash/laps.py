@@ -130,6 +130,18 @@ def a_new_share_loses_no_cold_keys(context):
         require(link.ok("DBSIZE") == 25_000, f"{link.ok('DBSIZE')} keys are left")
 
 
+@check(timeout=60, **ONCE)
+def the_end_of_noeviction_loses_no_cold_keys(context):
+    with flash_flags(max_memory="64MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
+        send_all(link, (("SET", f"key:{number}", value(number, 4_000)) for number in range(25_000)))
+        share = "SHARE", "SET", "keys", "PREFIX", "key:", "MIN", "30%"
+        protect, policy = (*share, "POLICY", "noeviction"), ("CONFIG", "SET", "maxmemory-policy")
+        for command in protect, share, protect, ("SHARE", "DEL", "keys"), (*policy, "noeviction"), (*policy, "allkeys-s3-fifo"):
+            link.ok(*command)
+            time.sleep(2)
+            require(link.ok("DBSIZE") == 25_000, f"{command} has left {link.ok('DBSIZE')} keys")
+
+
 def swap_long_value(context, pages_count):
     with flash_flags(max_memory="64MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
         flood(link, "page", range(pages_count))
