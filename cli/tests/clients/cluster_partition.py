@@ -579,6 +579,41 @@ def a_member_behind_a_firewall_is_replaced(context):
         cluster.verify()
 
 
+@check(timeout=150, shards=(1,), only="fulmar")
+def a_repair_replaces_no_member(context):
+    """Connections that failed before a repair must not count against a healthy node."""
+    network = Network()
+    with Cluster(context, 3, network=network, **PROTECTED) as cluster:
+        first, second, relay = cluster.nodes
+
+        def forward_for(seconds):
+            end = time.monotonic() + seconds
+            while time.monotonic() < end:
+                for node in cluster.live():
+                    with node.connect() as link:
+                        link.send(encode("MSET", *range(40)))
+                time.sleep(0.5)
+            require(not any(node.log_lines("gives up its ranges") for node in cluster.nodes), "a node has fallen silent")
+
+        for node in cluster.nodes:
+            network.close_port(node.index, node.cluster_port)
+        forward_for(20)
+        for node in cluster.nodes:
+            network.lose(None, node.index, 0)
+            time.sleep(0.3)
+        forward_for(10)
+        cluster.wait_ready(30)
+        network.block_tcp(first.index, second.index)
+        network.block_tcp(second.index, first.index)
+        forward_for(10)
+        relay.kill()
+        forward_for(12)
+        relay.start()
+        forward_for(12)
+        network.heal()
+        cluster.wait_ready(30)
+
+
 @check(timeout=60, shards=(1,), only="fulmar")
 def the_last_two_stop_as_a_partition_heals(context):
     """Heartbeats get through before the topology does, so the junior does not know yet that it was removed."""

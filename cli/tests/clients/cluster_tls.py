@@ -128,7 +128,7 @@ def no_member_is_replaced_if_no_certificate_is_valid(context):
         # The first forwarded commands need new connections.
         for node in cluster.nodes:
             wait_until(lambda node=node: node.call("MGET", *KEYS[:50]) and len(node.status()["unreachable"]) == 2, 30, "the reports")
-        time.sleep(4)
+        time.sleep(10)
         require(not any(node.log_lines("gives up its ranges") for node in cluster.nodes), "a node has fallen silent")
         equal(len(cluster.nodes[0].status()["members"]), 3, "members")
         # They could not drain.

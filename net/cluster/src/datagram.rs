@@ -41,7 +41,7 @@ pub enum DatagramKind {
     Failover,
     /// The node with this id and incarnation has no room for the replies that it has announced room for until this time.
     Revocation,
-    /// The node with the first id can't connect to the members with the further ones.
+    /// A node can't connect to some members.
     Unreachable,
 }
 

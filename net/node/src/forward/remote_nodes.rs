@@ -558,10 +558,10 @@ impl<'n> RemoteNodes<'n> {
             .want(Remote::Node(node).link_for(Purpose::Control), self.now)
     }
 
-    /// Has that link connected anew, if it is open.
-    pub(crate) fn renew_control_link(&mut self, node: NodeId) {
-        self.links
-            .renew(Remote::Node(node).link_for(Purpose::Control));
+    /// Asks for that link too, on a new connection if it `is_new`. Returns false while it fails, also through other nodes.
+    pub(crate) fn probe(&mut self, node: NodeId, is_new: bool) -> bool {
+        let name = Remote::Node(node).link_for(Purpose::Control);
+        self.links.probe(name, is_new, self.now)
     }
 
     pub(crate) fn take_wanted_links(&mut self) -> Vec<LinkName> {

@@ -117,11 +117,13 @@ impl Links {
         })
     }
 
-    /// Has an open link connected anew.
-    pub(crate) fn renew(&mut self, name: LinkName) {
+    /// Asks for a link, on a new connection if it `is_new`. Returns false if it has failed since it was last open, and has no detour.
+    pub(crate) fn probe(&mut self, name: LinkName, is_new: bool, now: Time) -> bool {
+        self.want(name, now);
         let position = self.position_or_new(name);
         let link = &mut self.links[position];
-        link.must_renew = matches!(link.state, State::Open(_));
+        link.must_renew |= is_new && matches!(link.state, State::Open(_));
+        link.failures == 0 || link.replaced_by.is_some()
     }
 
     /// Whether this link is a detour that does not replace the direct link, or no longer does.
