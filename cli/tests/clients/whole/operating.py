@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import os
 import random
+import signal
 import threading
 import time
 
@@ -226,6 +227,22 @@ def no_key_is_stranded_by_a_change(context):
         for layout in ("spread", "whole"):
             cluster.operator("layout", layout, timeout=60)
         wait_until(lambda: link.call("MOVE", "key", 1) == 1, 5, "the databases are open again")
+
+
+@check(timeout=90, shards=(1,), only="fulmar")
+def a_node_that_only_votes_stops_at_once_behind_the_others(context):
+    with Cluster(context, 2, start=False, layout="whole", replicas=0, drain_timeout=60) as cluster:
+        holder, voter = cluster.nodes
+        holder.flags["snapshot_dir"], voter.flags["vote_only"] = f"{cluster.directory}/snapshots", True
+        for key in b"first", b"second":
+            for node in cluster.nodes:
+                node.start()
+            cluster.wait_ready(owners=1)
+            equal(voter.call("SET", key, 1), b"OK", "a write")
+            equal(voter.call("GET", "first"), b"1", "the first key")
+            for node in cluster.nodes:
+                node.signal(signal.SIGTERM)
+                equal(node.server.wait(STOP_SECONDS_MAX), 0, f"the exit code of {node}")
 
 
 @check(timeout=60, shards=(1,), only="fulmar")

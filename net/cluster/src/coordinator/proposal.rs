@@ -218,7 +218,7 @@ impl Coordinator {
 
     pub(super) fn advance_proposal(&mut self) {
         self.schedule.wake = None;
-        if self.restart.has_snapshots && self.is_cluster_stopping() {
+        if self.restart.is_left_behind || self.restart.has_snapshots && self.is_cluster_stopping() {
             self.stop_with_all();
         }
         let Some(topology) = self.decided.clone().filter(|_| self.is_voter()) else {

@@ -139,7 +139,10 @@ impl Coordinator {
             }
             Message::Leave => self.requests.note_leaving(from, incarnation, self.now),
             Message::Memory(mib) => self.requests.note_memory(from, mib),
-            Message::AllLeave => self.stop_with_all(),
+            Message::AllLeave => {
+                self.restart.is_left_behind = self.config.member.is_vote_only();
+                self.stop_with_all();
+            }
             Message::FailOver => self.receive_fail_over(from),
             Message::PauseWrites { ballot, hand_overs } => {
                 self.receive_pause_writes(from, ballot, hand_overs);

@@ -20,6 +20,8 @@ pub(super) struct Restart {
     is_frozen: bool,
     /// All members are leaving, and keep their ranges.
     is_stopping: bool,
+    /// The members with keys have stopped without waiting for this node, which only votes.
+    pub(super) is_left_behind: bool,
 }
 
 impl Restart {
@@ -28,6 +30,7 @@ impl Restart {
         topology: &Topology,
         (me, incarnation): (NodeId, Incarnation),
     ) {
+        self.is_left_behind = false;
         if topology
             .member(me)
             .is_none_or(|member| member.incarnation == incarnation)
