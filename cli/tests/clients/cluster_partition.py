@@ -580,6 +580,24 @@ def a_member_behind_a_firewall_is_replaced(context):
 
 
 @check(timeout=150, shards=(1,), only="fulmar")
+def a_member_behind_a_firewall_is_replaced_after_another_failover(context):
+    """It can't fetch the new topology, and the epoch keeps rising."""
+    network = Network()
+    with Cluster(context, 5, network=network, replicas=2, **PROTECTED) as cluster:
+        closed, asked, *_, killed = cluster.nodes
+        [key] = keys_of(cluster, [closed], 1, b"far")
+        with asked.connect() as link:
+            require((link.call("SET", key, 1), link.call("WAIT", 2, 10_000)) == (b"OK", 2), "the first write")
+        network.close_port(closed.index, closed.cluster_port)
+        asked.call("GET", key)
+        killed.kill()
+        wait_until(lambda: asked.call("GET", key) == b"1", 45, "a failover")
+        network.heal()
+        killed.start()
+        cluster.wait_ready(60)
+
+
+@check(timeout=150, shards=(1,), only="fulmar")
 def a_repair_replaces_no_member(context):
     """Connections that failed before a repair must not count against a healthy node."""
     network = Network()

@@ -95,7 +95,8 @@ impl Isolation {
 
     fn is_accused(&self, node: NodeId, topology: &Topology) -> bool {
         let accuses = |(report, _): &(Report, Time)| {
-            report.accuses && report.epoch == topology.epoch() && report.unreachable.contains(&node)
+            // A node that is cut off can't fetch a newer topology.
+            report.accuses && report.epoch >= topology.epoch() && report.unreachable.contains(&node)
         };
         topology.members().len() >= MEMBERS_MIN
             && topology.is_quorum(|member| self.reports.get(&member).is_some_and(accuses))
@@ -103,6 +104,8 @@ impl Isolation {
 
     /// Takes what the probes show now, and returns the report to send.
     fn due_report(&mut self, mut found: Report, now: Time) -> Option<Report> {
+        // Moves can raise the epoch for minutes.
+        self.own.0.epoch = found.epoch;
         if found != self.own.0 {
             self.own = (found.clone(), now);
         }
@@ -206,14 +209,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_quorum_of_the_same_epoch_accuses_a_node() {
-        let [first, third, fourth] = [1, 3, 4].map(|from| (from, report(1, true)));
+    fn only_a_quorum_that_knows_the_epoch_accuses_a_node() {
+        let [first, third, fourth] = [1, 3, 4].map(|from| (from, report(from, true)));
         let all = [first.clone(), third, fourth];
         assert_eq!(verdicts(3, &all[..2]), [true, false]);
         assert_eq!(verdicts(5, &all), [true, false]);
         assert_eq!(verdicts(5, &all[..2]), [false; 2]);
         assert_eq!(verdicts(2, &all[..1]), [false; 2]);
-        for other in [report(1, false), report(2, true)] {
+        for other in [report(1, false), report(0, true)] {
             assert_eq!(verdicts(3, &[first.clone(), (3, other)]), [false; 2]);
         }
     }
@@ -230,7 +233,7 @@ mod tests {
             (21_000 + REPORTED_MS, report(1, true), Some(false)),
             (21_000 + ACCUSED_MS, report(1, true), Some(true)),
             (21_100 + ACCUSED_MS, report(1, true), None),
-            (30_000, report(2, true), None),
+            (30_000, report(2, true), Some(true)),
             (40_000, Report::default(), None),
             (50_000, Report::default(), None),
         ] {
