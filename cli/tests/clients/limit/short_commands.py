@@ -268,6 +268,9 @@ def a_full_cache_computes_modest_replies(context):
         count = link.ok("DBSIZE")
         require(is_error(link.call("SORT", "set", *("GET", "#") * 4), "OOM"), "a sort that can't fit")
         require(link.ok("DBSIZE") > count * 0.95, f"the refused sort has left {link.ok('DBSIZE')} of {count} keys")
+        send_all(link, [("SET", "weight:1", os.urandom(4_000)), *[("RPUSH", "ones", *[1] * 1_000)] * 30])
+        require(is_error(link.call("SORT", "ones", "BY", "weight:*", "ALPHA", "LIMIT", 0, 10), "OOM"), "120 MB of weights")
+        require(link.ok("DBSIZE") > count * 0.8, f"the weights have left {link.ok('DBSIZE')} of {count} keys")
 
 
 @check(timeout=60, **ONCE)

@@ -174,6 +174,7 @@ impl Finder<'_, '_> {
             })?),
         };
         if let Some(Some(text)) = found.filter(|_| sort.is_by_text) {
+            self.reserve(text.len())?;
             item.text = texts.push(&text);
         }
         Ok(())
@@ -181,12 +182,14 @@ impl Finder<'_, '_> {
 
     /// `key*->field` is a hash's field, `key*` a string, and `#` the element itself.
     fn find(&mut self, pattern: &[u8], element: &[u8]) -> Parsed<Option<Vec<u8>>> {
-        let found = match pattern.iter().position(|&byte| byte == b'*') {
-            None => (pattern == b"#").then(|| element.to_vec()),
-            Some(star) => self.read(pattern.split_at(star), element)?,
-        };
-        // The second copy is the reply.
-        self.unreserved_bytes += 2 * found.as_ref().map_or(0, Vec::len);
+        match pattern.iter().position(|&byte| byte == b'*') {
+            None => Ok((pattern == b"#").then(|| element.to_vec())),
+            Some(star) => self.read(pattern.split_at(star), element),
+        }
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Replied {
+        self.unreserved_bytes += bytes;
         if self.unreserved_bytes >= RESERVED_BYTES {
             self.call.keys.reserve_for(
                 self.call.args[1],
@@ -194,7 +197,7 @@ impl Finder<'_, '_> {
                 self.purpose,
             )?;
         }
-        Ok(found)
+        Ok(())
     }
 
     fn read(
@@ -296,7 +299,8 @@ fn execute(call: &mut Call<'_>, may_store: bool) -> Replied {
     let mut finder = Finder {
         call,
         unreserved_bytes: 0,
-        purpose,
+        // Even a page can have long weights and values.
+        purpose: Purpose::work_if(sort.target.is_some()),
     };
     for step in items.chunks_mut(step_work).filter(|_| !sort.is_unsorted) {
         step.iter_mut()
@@ -312,8 +316,6 @@ fn execute(call: &mut Call<'_>, may_store: bool) -> Replied {
             |one, other| one.order(other, &texts),
         )?;
     }
-    // Even a page can have long values.
-    finder.purpose = Purpose::work_if(sort.target.is_some());
     let mut values = Vec::with_capacity(chosen.len());
     for index in 0..chosen.len() {
         let item = items[if sort.is_descending {
@@ -322,11 +324,10 @@ fn execute(call: &mut Call<'_>, may_store: bool) -> Replied {
             chosen.start + index
         }];
         for pattern in &sort.gets {
-            values.push(
-                finder
-                    .find(pattern, texts.get(item.name))?
-                    .map(|found| texts.push(&found)),
-            );
+            let found = finder.find(pattern, texts.get(item.name))?;
+            // The second copy is the reply.
+            finder.reserve(2 * found.as_ref().map_or(0, Vec::len))?;
+            values.push(found.map(|found| texts.push(&found)));
         }
         values.extend(sort.gets.is_empty().then_some(Some(item.name)));
         if index % step_work == 0 {
