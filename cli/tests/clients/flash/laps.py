@@ -142,6 +142,17 @@ def the_end_of_noeviction_loses_no_cold_keys(context):
             require(link.ok("DBSIZE") == 25_000, f"{command} has left {link.ok('DBSIZE')} keys")
 
 
+@check(timeout=60, **ONCE)
+def protected_values_that_return_leave_room_for_writes(context):
+    with flash_flags(max_memory="64MiB", shards=4) as flags, context.serve(**flags) as server, Connection(server.port) as link:
+        ttl = "EX", 3_600
+        send_all(link, (("SET", number, value(number, 4_000), *ttl * (number % 2)) for number in range(45_000)))
+        link.ok("CONFIG", "SET", "maxmemory-policy", "volatile-lru")
+        time.sleep(2)
+        send_all(link, (("SET", number, value(number, 4_000), *ttl) for number in range(45_000, 50_000)))
+        require(link.ok("DBSIZE") == 50_000, f"{link.ok('DBSIZE')} keys are left")
+
+
 def swap_long_value(context, pages_count):
     with flash_flags(max_memory="64MiB") as flags, context.serve(**flags) as server, Connection(server.port) as link:
         flood(link, "page", range(pages_count))

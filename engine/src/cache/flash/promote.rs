@@ -8,9 +8,13 @@ use std::sync::Arc;
 use crate::cache::Cache;
 use crate::flash::{Availability, Fetch, Stub};
 use crate::item::Meta;
+use crate::limits::PAGE_BYTES;
 use crate::order::{ListId, ListKind};
 use crate::slab::{Bin, ClassId, Handle};
 use crate::{Attributes, Database, Key, StoreError, Time};
+
+/// Protected strings that come back leave this fraction of the memory evictable. Otherwise the next writes would evict stubs.
+const KEPT_EVICTABLE_DIVISOR: usize = 4;
 
 /// An era ends when this fraction of the cache's memory has been read from flash.
 const ERA_DIVISOR: u64 = 4;
@@ -144,7 +148,9 @@ impl Cache {
         let mut room = None;
         let fits = |&handle: &Handle| {
             let room = room.get_or_insert_with(|| {
-                (self.free_bytes() + self.supply_bytes() + self.evictable_bytes()) / 2
+                let kept_bytes = self.slab.in_use_count() * PAGE_BYTES / KEPT_EVICTABLE_DIVISOR;
+                let spare_bytes = self.evictable_bytes().saturating_sub(kept_bytes);
+                (self.free_bytes() + self.supply_bytes() + spare_bytes) / 2
             });
             room.checked_sub(self.item(handle).value().len())
                 .map(|left| *room = left)
