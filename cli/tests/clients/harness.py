@@ -81,21 +81,20 @@ def port_blocks():
     return range(12_000 + 10 * place, 22_000, 10 * places)
 
 
-_last_ports = collections.deque(maxlen=64)
+_port_claims = collections.deque(maxlen=64)
 
 
 def free_port():
     """A TCP port of 127.0.0.1 that was free a moment ago (for servers without `--port 0`).
 
-    It is never a cluster node's port, nor a recently returned one, which may not be bound yet.
+    It is never a cluster node's port, nor one that any process got recently, which may not be bound yet.
     """
     while True:
         port = random.choice(port_blocks()) + random.randrange(5, 10)
-        if port in _last_ports:
-            continue
-        with socket.socket() as probe, contextlib.suppress(OSError):
+        with socket.socket() as probe, socket.socket(socket.AF_UNIX) as claim, contextlib.suppress(OSError):
+            claim.bind(f"\0fulmar-checks-{port}")
             probe.bind(("127.0.0.1", port))
-            _last_ports.append(port)
+            _port_claims.append(claim.dup())
             return port
 
 
