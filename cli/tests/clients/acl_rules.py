@@ -121,6 +121,10 @@ class Both:
             if want == got and step[1] == "SETUSER":
                 step = ("ACL", "GETUSER", step[2])
                 want, got = self.ask(*step)
+            if step[1] == "LIST":
+                # redis-server lists patterns beside `~*`, and then can't load its own line.
+                want, got = (re.sub(rb"\$\d+\r\n", b"", frame) for frame in (want, got))
+                want = re.sub(rb"(?<=[ (])((%[RW])?~\S* )*~\* ((%[RW])?~\S* )*", b"~* ", want)
         return None if want == got else f"{step}:\n  want {want!r}\n  got  {got!r}"
 
     def clear(self):

@@ -44,8 +44,7 @@ impl Patterns {
 
     /// The patterns as rules: `all`, or each pattern behind the sign for its access.
     fn describe(&self, all: &str, sign: impl Fn(u8) -> &'static str) -> Vec<u8> {
-        // No pattern may follow this one in a file.
-        if self.are_all || self.list.contains(&(b"*"[..].into(), READ | WRITE)) {
+        if self.are_all {
             return all.into();
         }
         let patterns = self.list.iter();
@@ -213,8 +212,13 @@ impl Selector {
             true => "",
             false => "resetchannels",
         };
+        // No pattern may follow `~*` in a rule.
+        let keys = match self.keys.list.contains(&(b"*"[..].into(), READ | WRITE)) {
+            true => "~*".into(),
+            false => self.describe_keys(),
+        };
         let mut parts = vec![
-            self.describe_keys(),
+            keys,
             reset.into(),
             self.describe_channels(),
             self.describe_commands(),
