@@ -2,7 +2,8 @@
 
 from checks import check
 from cluster import Cluster
-from harness import require
+from cluster_network import Network
+from harness import require, wait_until
 from resp import Connection, encode
 
 
@@ -61,3 +62,25 @@ def a_node_that_was_away_edits_what_the_cluster_has(context):
             cluster.wait_ready()
             for node in cluster.nodes:
                 require("WRONGPASS" in str(node.call("AUTH", "ann", "leaked")), f"the password is back at {node}")
+
+
+@check(timeout=90, shards=(1,), only="fulmar")
+def both_sides_of_a_partition_revoke_a_password(context):
+    """Both revocations hold, and each password can be granted again."""
+    network = Network()
+    with Cluster(context, 3, network=network) as cluster:
+        first, _, cut_off = cluster.nodes
+
+        def are_valid(*passwords):
+            return all((node.call("AUTH", "ann", one) == b"OK") == (one in passwords) for node in cluster.nodes for one in "abc")
+
+        first.call("ACL", "SETUSER", "ann", "on", ">a", ">b", ">c")
+        network.partition((0, 1), (2,))
+        wait_until(cut_off.provisional, 20, "the node misses its quorum")
+        first.call("ACL", "SETUSER", "ann", "<a")
+        cut_off.call("ACL", "SETUSER", "ann", "<b")
+        network.heal()
+        wait_until(lambda: are_valid("c"), 30, "only the third password is valid")
+        cluster.wait_ready()
+        cut_off.call("ACL", "SETUSER", "ann", ">a")
+        require(are_valid("a", "c"), "the first password is not valid again")

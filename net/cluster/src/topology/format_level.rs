@@ -44,6 +44,8 @@ impl FormatLevel {
     pub const VOUCHING: Self = Self::MERGES;
     /// The setting of keyspace events comes with its time, and a sole primary says when it has done a delayed flush.
     pub const DATED_NEWS: Self = Self::MERGES;
+    /// A user's revoked logins have records of their own.
+    pub const REVOCATIONS: Self = Self::MERGES;
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::MERGES;
 

@@ -148,6 +148,16 @@ impl Users {
         })
     }
 
+    /// The rules of a [line](Self::shared_line), each with its plain form if it lets somebody log in: `on`, `nopass` or `#HASH`.
+    pub fn line_logins(line: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        let words = line.split(|&byte| byte == b' ').enumerate();
+        words.map(|(position, word)| {
+            let rule = word.strip_prefix(CONFIGURED).unwrap_or(word);
+            let is_login = position > 1 && matches!(rule, b"on" | b"nopass" | [b'#', ..]);
+            (word, is_login.then_some(rule))
+        })
+    }
+
     /// Applies a [line](Self::shared_line) of another node. Commands that only that node knows are ignored.
     pub fn adopt(&mut self, line: &[u8], configured: Configured) {
         let mut words = line.split(|&byte| byte == b' ').skip(1);

@@ -132,8 +132,10 @@ impl Control<'_> {
         if serving_state == ServingState::Decided {
             self.restart.current_at = Some((now, 0));
         }
-        let has_joined = self.coordinator.decided().is_some();
-        (self.process.access).set_cut_off(has_joined && serving_state != ServingState::Decided);
+        if let Some(topology) = self.coordinator.decided() {
+            let is_cut_off = serving_state != ServingState::Decided;
+            (self.process.access).follow_cluster(is_cut_off, topology.format_level());
+        }
         let silent: Vec<NodeId> = self.coordinator.silent_members(now).collect();
         if silent != self.silent {
             self.silent = silent;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use fulmar_cluster::NodeId;
+use fulmar_cluster::{FormatLevel, NodeId};
 use fulmar_commands::acl::{Configured, FileError, Password, User, Users};
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Budget, RecordsCharge};
@@ -56,6 +56,8 @@ struct ClusterUsers {
     own_changes: AtomicU64,
     /// This node is a member without a quorum.
     is_cut_off: AtomicBool,
+    /// The cluster's format level has records of revoked logins.
+    records_revocations: AtomicBool,
     file: Arc<BackgroundFile>,
 }
 
@@ -87,6 +89,7 @@ impl Access {
                 records: Mutex::default(),
                 own_changes: AtomicU64::new(0),
                 is_cut_off: AtomicBool::new(false),
+                records_revocations: AtomicBool::new(false),
                 file: BackgroundFile::new(directory.join(RECORDS_NAME), "the ACL users"),
             }),
         };
@@ -448,9 +451,12 @@ impl Access {
         cluster.map_or(0, |cluster| cluster.own_changes.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
+    /// To be called once this node is a member.
+    pub(crate) fn follow_cluster(&self, is_cut_off: bool, level: FormatLevel) {
         if let Some(cluster) = &self.cluster {
             cluster.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+            (cluster.records_revocations)
+                .store(level >= FormatLevel::REVOCATIONS, Ordering::Relaxed);
         }
     }
 
@@ -512,6 +518,7 @@ impl Access {
                 configured: self.configured,
                 grants_configured,
                 is_cut_off: cluster.is_cut_off.load(Ordering::Relaxed),
+                records_revocations: cluster.records_revocations.load(Ordering::Relaxed),
                 unix_ms,
             };
             if lock(&cluster.records).note(before, after, author) {

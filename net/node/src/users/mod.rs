@@ -3,6 +3,7 @@
 
 pub(crate) mod access;
 pub(crate) mod acl_log;
+mod logins;
 pub(crate) mod queued_user;
 mod records;
 pub(crate) mod secrets;

@@ -1,28 +1,36 @@
 //! The latest change of each of the cluster's users. The newest one wins, at all nodes alike.
 //!
-//! A record has the whole user. A node without a quorum may have missed a revocation, so its edits that keep all
+//! A record has the whole user. A node without a quorum may have missed a change, so its edits that keep all
 //! passwords count as made just after the record that it knows.
 //!
-//! As text, for other nodes and the disk, a line for each user that was ever changed:
+//! Revoked [logins](super::logins) are left out of any record. A record whose passwords are all revoked loses to any other,
+//! since its author has missed the passwords that replaced them.
+//!
+//! As text, for other nodes and the disk:
 //! ```text
 //! MILLISECONDS NODE user NAME RULES... [configured]
 //! MILLISECONDS NODE deleted NAME
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use fulmar_cluster::NodeId;
 use fulmar_commands::acl::{Configured, Password, User, Users};
 
+use super::logins::Logins;
+
 /// The most deleted users that are remembered, so that an older record does not bring them back.
 const DELETED_MAX: usize = 10_000;
 
 /// When a user was changed, by the wall clock, and by which node. Later is greater.
-type Stamp = (u64, u64);
+pub(super) type Stamp = (u64, u64);
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct UserRecords(BTreeMap<Box<[u8]>, Record>);
+pub(crate) struct UserRecords {
+    users: BTreeMap<Box<[u8]>, Record>,
+    logins: Logins,
+}
 
 #[derive(Debug, PartialEq, Eq)]
 struct Record {
@@ -41,6 +49,8 @@ pub(crate) struct Author {
     pub(crate) grants_configured: bool,
     /// It is a member without a quorum.
     pub(crate) is_cut_off: bool,
+    /// All members can undo a revocation.
+    pub(crate) records_revocations: bool,
     pub(crate) unix_ms: u64,
 }
 
@@ -61,9 +71,11 @@ impl UserRecords {
             }
             let line =
                 after.shared_line(name, configured, is_replaced && !author.grants_configured);
-            if before.shared_line(name, configured, is_replaced) == line {
+            let old_line = before.shared_line(name, configured, is_replaced);
+            if old_line == line {
                 continue;
             }
+            self.note_logins(name, (old_line.as_deref(), line.as_deref()), author);
             let mut unix_ms = author.unix_ms;
             if author.is_cut_off && edit.is_some_and(|(old, new)| new.keeps_passwords_of(old)) {
                 let name = name.escape_ascii();
@@ -73,13 +85,54 @@ impl UserRecords {
                 unix_ms = 0;
             }
             // Later than the record that it replaces, even if the clocks disagree.
-            let earlier = self.0.get(name).map_or(0, |record| record.stamp.0 + 1);
+            let earlier = self.users.get(name).map_or(0, |record| record.stamp.0 + 1);
             let stamp = (unix_ms.max(earlier), author.node.0);
-            self.0.insert(name.into(), Record { stamp, line });
+            self.users.insert(name.into(), Record { stamp, line });
             is_changed = true;
         }
         self.forget_some();
         is_changed
+    }
+
+    fn note_logins(
+        &mut self,
+        name: &[u8],
+        (old, new): (Option<&[u8]>, Option<&[u8]>),
+        author: Author,
+    ) {
+        let [old, new] = [old, new].map(|line| {
+            let rules = line.into_iter().flat_map(Users::line_logins);
+            BTreeSet::from_iter(rules.filter_map(|(_, login)| login))
+        });
+        let stamp = (author.unix_ms, author.node.0);
+        for login in old.difference(&new).filter(|_| author.records_revocations) {
+            self.logins.set(name, login, true, stamp);
+        }
+        for login in new {
+            if self.logins.is_revoked(name, login) {
+                self.logins.set(name, login, false, stamp);
+            }
+        }
+    }
+
+    /// Of two records for a user, the one with the greater rank counts.
+    fn rank(&self, name: &[u8], record: &Record) -> (bool, Stamp) {
+        let rules = record.line.iter().flat_map(|line| Users::line_logins(line));
+        let mut passwords = rules
+            .filter_map(|(_, login)| login)
+            .filter(|&login| login != b"on")
+            .peekable();
+        let is_usable =
+            passwords.peek().is_none() || !passwords.all(|one| self.logins.is_revoked(name, one));
+        (is_usable, record.stamp)
+    }
+
+    /// A user's line without the revoked logins; `None` if there is no record, or the user is deleted.
+    fn line(&self, name: &[u8]) -> Option<Vec<u8>> {
+        let rules = Users::line_logins(self.users.get(name)?.line.as_ref()?);
+        let kept =
+            rules.filter(|(_, login)| !login.is_some_and(|one| self.logins.is_revoked(name, one)));
+        Some(Vec::from_iter(kept.map(|(rule, _)| rule)).join(&b' '))
     }
 
     /// Whether a text consists of whole records. One that is cut short could give a user more rights.
@@ -89,19 +142,20 @@ impl UserRecords {
     }
 
     /// Takes the newer records from a text, and returns the names of their users.
-    pub(crate) fn merge(&mut self, text: &[u8]) -> Vec<Box<[u8]>> {
-        let mut changed = Vec::new();
-        for line in text.split(|&byte| byte == b'\n') {
-            let Some((name, record)) = parse(line) else {
-                continue;
-            };
-            if self
-                .0
-                .get(name)
-                .is_none_or(|known| known.stamp < record.stamp)
-            {
-                changed.push(name.into());
-                self.0.insert(name.into(), record);
+    pub(crate) fn merge(&mut self, text: &[u8]) -> BTreeSet<Box<[u8]>> {
+        let mut changed = BTreeSet::new();
+        let records = text.split(|&byte| byte == b'\n').filter_map(parse);
+        let (logins, users): (Vec<_>, Vec<_>) = records.partition(|(name, _)| name.contains(&b' '));
+        for (words, Record { stamp, .. }) in logins {
+            if self.logins.merge(words, stamp) {
+                changed.extend(words.split(|&byte| byte == b' ').next().map(Box::from));
+            }
+        }
+        for (name, record) in users {
+            let known = self.users.get(name);
+            if known.is_none_or(|known| self.rank(name, known) < self.rank(name, &record)) {
+                changed.insert(name.into());
+                self.users.insert(name.into(), record);
             }
         }
         self.forget_some();
@@ -110,26 +164,25 @@ impl UserRecords {
 
     /// Whether a change of the default user has left out this configured password.
     pub(crate) fn has_replaced(&self, configured: Password) -> bool {
-        let line = (self.0.get(&b"default"[..])).and_then(|record| record.line.as_deref());
-        line.is_some_and(|line| !Users::line_grants(line, configured))
+        (self.line(b"default")).is_some_and(|line| !Users::line_grants(&line, configured))
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
-        let entries = self.0.iter().map(|(name, record)| {
+        let entries = self.users.iter().map(|(name, record)| {
             size_of::<(Box<[u8]>, Record)>() + name.len() + record.line.as_ref().map_or(0, Vec::len)
         });
-        entries.sum()
+        entries.sum::<usize>() + self.logins.heap_bytes()
     }
 
     pub(crate) fn stamp(&self, name: &[u8]) -> Option<Stamp> {
-        self.0.get(name).map(|record| record.stamp)
+        self.users.get(name).map(|record| record.stamp)
     }
 
     /// Applies a user's record.
     pub(crate) fn apply(&self, name: &[u8], users: &mut Users, configured: Configured) {
-        match self.0.get(name).map(|record| &record.line) {
-            Some(Some(line)) => users.adopt(line, configured),
-            Some(None) => _ = users.delete(name),
+        match self.line(name) {
+            Some(line) => users.adopt(&line, configured),
+            None if self.users.contains_key(name) => _ = users.delete(name),
             None => {}
         }
     }
@@ -137,13 +190,16 @@ impl UserRecords {
     /// All records, in texts of at most `bytes_max`. A longer record is left out.
     pub(crate) fn texts(&self, bytes_max: usize) -> Vec<Vec<u8>> {
         let mut texts = vec![Vec::new()];
-        for (name, Record { stamp, line }) in &self.0 {
-            let mut entry = format!("{} {:016x} ", stamp.0, stamp.1).into_bytes();
-            match line {
-                Some(line) => entry.extend_from_slice(line),
-                None => entry.extend_from_slice(&[b"deleted ", &**name].concat()),
-            }
-            entry.push(b'\n');
+        let deleted = |name: &[u8]| [b"deleted ", name].concat();
+        let logins = (self.logins.changes()).map(|(words, stamp)| (deleted(&words), stamp));
+        let users = (self.users.iter()).map(|(name, record)| {
+            (
+                record.line.clone().unwrap_or_else(|| deleted(name)),
+                record.stamp,
+            )
+        });
+        for (line, (ms, node)) in logins.chain(users) {
+            let entry = [format!("{ms} {node:016x} ").as_bytes(), &line, b"\n"].concat();
             if entry.len() > bytes_max {
                 tracing::warn!("an ACL user has too many rules to be sent to other nodes");
                 continue;
@@ -160,23 +216,13 @@ impl UserRecords {
     }
 
     fn forget_some(&mut self) {
-        let is_deleted = |record: &&Record| record.line.is_none();
-        let excess = self
-            .0
-            .values()
-            .filter(is_deleted)
-            .count()
-            .saturating_sub(DELETED_MAX);
-        if excess == 0 {
-            return;
+        self.logins.forget_oldest();
+        let deleted = self.users.values().filter(|record| record.line.is_none());
+        let mut stamps = Vec::from_iter(deleted.map(|record| record.stamp));
+        if let excess @ 1.. = stamps.len().saturating_sub(DELETED_MAX) {
+            let oldest = *stamps.select_nth_unstable(excess).1;
+            (self.users).retain(|_, record| record.line.is_some() || record.stamp >= oldest);
         }
-        let mut stamps: Vec<Stamp> = { self.0.values().filter(is_deleted) }
-            .map(|record| record.stamp)
-            .collect();
-        stamps.sort_unstable();
-        let oldest = stamps[excess];
-        self.0
-            .retain(|_, record| record.line.is_some() || record.stamp >= oldest);
     }
 }
 
@@ -243,6 +289,7 @@ mod tests {
                 configured: self.configured,
                 grants_configured: false,
                 is_cut_off: self.is_cut_off,
+                records_revocations: true,
                 unix_ms,
             };
             assert!(self.records.note(&before, &self.users, author));
@@ -325,6 +372,65 @@ mod tests {
     }
 
     #[test]
+    fn a_revocation_outlasts_the_later_edits_of_a_node_that_missed_it() {
+        let revocations: [fn(&mut Users); 3] = [
+            |users| set("ann", "<old")(users),
+            |users| set("ann", "off")(users),
+            |users| assert!(users.delete(b"ann")),
+        ];
+        for revocation in revocations {
+            for edits in [&["<other"][..], &["+get"], &["+get", "<other"]] {
+                let (mut one, mut two) = (Node::default(), Node::default());
+                one.change(1, 100, set("ann", "on >old >other"));
+                two.hear(&one);
+                one.change(1, 200, revocation);
+                edits
+                    .iter()
+                    .for_each(|edit| two.change(2, 300, set("ann", edit)));
+                one.hear(&two);
+                two.hear(&one);
+                assert_eq!(one.lines(), two.lines());
+                assert!(!one.accepts("ann", "old"), "{edits:?}");
+                // Its clock is behind.
+                two.change(2, 150, set("ann", "on >old"));
+                one.hear(&two);
+                assert!(one.accepts("ann", "old"), "{edits:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_edit_with_only_revoked_passwords_locks_nobody_out() {
+        let (mut one, mut two) = (Node::default(), Node::default());
+        one.change(1, 100, set("ann", "on >first"));
+        two.hear(&one);
+        one.change(1, 200, set("ann", "resetpass >second"));
+        one.change(1, 300, set("ann", "resetpass >third"));
+        two.change(2, 400, set("ann", "resetpass >second"));
+        one.hear(&two);
+        two.hear(&one);
+        assert_eq!(one.lines(), two.lines());
+        assert!(one.accepts("ann", "third") && !one.accepts("ann", "second"));
+    }
+
+    #[test]
+    fn a_revoked_password_counts_again_once_all_nodes_are_configured_with_it() {
+        let [mut one, mut two] = [(); 2].map(|()| Node::with_password("first"));
+        one.change(1, 100, set("default", "resetpass >second"));
+        one.configured = Some(Password::new(b"second"));
+        one.change(1, 200, set("default", "-keys"));
+        two.hear(&one);
+        let [mut one, mut two] = [one, two].map(|old| {
+            let mut restarted = Node::with_password("first");
+            restarted.hear(&old);
+            restarted
+        });
+        one.change(1, 300, set("default", "+keys"));
+        two.hear(&one);
+        assert!(two.accepts("default", "first"));
+    }
+
+    #[test]
     fn a_revocation_without_a_quorum_beats_earlier_edits() {
         for (first, revocation) in [("on >old >new", "<old"), ("on nopass", ">new")] {
             let (mut one, mut two) = (Node::default(), Node::default());
@@ -384,12 +490,8 @@ mod tests {
             (node.lines(), &node.records),
             (again.lines(), &again.records)
         );
-        assert_eq!(
-            again
-                .records
-                .merge(b"\nno line\n1 x user a\n5 1 other b\n7 1 user"),
-            Vec::<Box<[u8]>>::new()
-        );
+        let nonsense = b"\nno line\n1 x user a\n5 1 other b\n7 1 user";
+        assert!(again.records.merge(nonsense).is_empty());
     }
 
     #[test]
@@ -399,9 +501,10 @@ mod tests {
             .map(|number| format!("{number} 1 deleted u{number}\n"))
             .collect();
         node.records.merge(text.as_bytes());
-        assert_eq!(node.records.0.len(), DELETED_MAX);
+        assert_eq!(node.records.users.len(), DELETED_MAX);
         assert!(
-            !node.records.0.contains_key(&b"u4"[..]) && node.records.0.contains_key(&b"u5"[..])
+            !node.records.users.contains_key(&b"u4"[..])
+                && node.records.users.contains_key(&b"u5"[..])
         );
     }
 }
