@@ -37,6 +37,8 @@ pub(super) struct Status {
     #[serde(default)]
     unreachable: Vec<String>,
     #[serde(default)]
+    pub(super) outsiders: Vec<String>,
+    #[serde(default)]
     pub(super) step_down: bool,
 }
 
@@ -276,6 +278,9 @@ fn write_all(
             "broken:   no connection to {node} opens; check certificates and firewalls"
         )?;
     }
+    for node in &status.outsiders {
+        writeln!(out, "outside:  {node} is running, but is not a member")?;
+    }
     for lag in &status.lag {
         let state = match (lag.disconnected, lag.incomplete) {
             (0, 0) => String::new(),
@@ -415,6 +420,7 @@ pub(super) mod tests {
             lag: Vec::new(),
             detours: Vec::new(),
             unreachable: Vec::new(),
+            outsiders: Vec::new(),
         }
     }
 

@@ -14,18 +14,45 @@ const REPLICAS_WAIT: Duration = Duration::from_secs(2);
 const ATTEMPTS_COUNT: usize = 5;
 /// How long each attempt waits for a node that steps down or has stalled to join again and merge its writes.
 const STEP_DOWN_WAIT: Duration = Duration::from_secs(10);
+/// Longer than a node takes to join, or than gossip takes to forget a dead one.
+const OUTSIDERS_WAIT: Duration = Duration::from_secs(10);
 /// A node gives up a snapshot by itself if that makes no progress.
 const SAVE_MAX: Duration = Duration::from_hours(24);
 
 pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
     let members = first.status()?.members;
     for _ in 0..ATTEMPTS_COUNT {
-        if let Some(nodes) = freeze(&mut first, &members)? {
-            return shut_down(nodes);
+        let outsiders = lasting_outsiders(&mut first)?;
+        // One that has only just appeared gets its time in the next attempt.
+        if let Some(nodes) = freeze(&mut first, &members)?
+            && first.status()?.outsiders == outsiders
+        {
+            shut_down(nodes)?;
+            for node in &outsiders {
+                errln!(
+                    "fulmar: node {node} is not a member, so it was not stopped; send it SIGTERM"
+                );
+            }
+            return Ok(match outsiders.is_empty() {
+                true => Ending::Well,
+                false => Ending::Unwell,
+            });
         }
     }
     errln!("fulmar: the cluster keeps changing, so nothing was stopped; try again");
     Ok(Ending::Unwell)
+}
+
+/// Waits for the nodes that are no members to join, and returns those that have not.
+fn lasting_outsiders(first: &mut Node) -> Result<Vec<String>, NodeError> {
+    let asked = Instant::now();
+    loop {
+        let outsiders = first.status()?.outsiders;
+        if outsiders.is_empty() || asked.elapsed() >= OUTSIDERS_WAIT {
+            return Ok(outsiders);
+        }
+        sleep(ROUND_GAP);
+    }
 }
 
 /// Pauses the writes of all members, has them save, and returns them. `None` if the topology has changed meanwhile, or is about to.
@@ -111,7 +138,7 @@ fn stay_frozen(nodes: &mut [Node]) -> Result<(), NodeError> {
     (nodes.iter_mut()).try_for_each(|node| node.ask::<u64>(&["FREEZE"]).map(drop))
 }
 
-fn shut_down(mut nodes: Vec<Node>) -> Result<Ending, NodeError> {
+fn shut_down(mut nodes: Vec<Node>) -> Result<(), NodeError> {
     stay_frozen(&mut nodes)?;
     let failures: Vec<_> = nodes
         .iter_mut()
@@ -123,5 +150,5 @@ fn shut_down(mut nodes: Vec<Node>) -> Result<Ending, NodeError> {
             "{count} of {all} nodes are stopping. Each writes its snapshot, and exits with 5 if it can't."
         );
     }
-    failures.into_iter().next().map_or(Ok(Ending::Well), Err)
+    failures.into_iter().next().map_or(Ok(()), Err)
 }

@@ -4,9 +4,11 @@ import os
 import pathlib
 import shutil
 import subprocess
+import time
 
 from checks import check
 from cluster import Cluster
+from cluster_network import Network
 from harness import require, wait_until
 from keeping.data import send_all
 from keeping.nodes import start_with_snapshots
@@ -105,3 +107,30 @@ def a_drain_of_one_large_range_raises_no_alarm(context):
         drain = [context.server, "cluster", "drain", "--node", f"redis://operator:secret@{light.host}:{light.port}"]
         done = subprocess.run(drain, capture_output=True, timeout=60, check=False)
         equal((done.returncode, light.server.wait(30), other.call("DBSIZE")), (0, 0, 4_000), done)
+
+
+@check(timeout=120, **ONCE)
+def a_stop_names_the_node_that_is_kept_out(context):
+    network = Network()
+    with Cluster(context, 3, network=network, start=False) as cluster:
+        start_with_snapshots(cluster)
+        asked, other, closed = cluster.nodes
+        key = cluster.key_of(closed)
+        network.close_port(closed.index, closed.cluster_port)
+        wait_until(lambda: asked.call("GET", key) is None and asked.status()["outsiders"], 45, "a failover")
+        time.sleep(8)  # It has been silent meanwhile.
+        require(f"{closed.host}:{closed.cluster_port} is not a member" in cluster.operator("stop", exit_code=1), "it is not named")
+        equal([node.server.wait(30) for node in (asked, other)], [0, 0], "the members' exit codes")
+        closed.kill()
+
+
+@check(timeout=60, **ONCE)
+def a_stop_just_after_a_death_and_a_drain_succeeds(context):
+    with Cluster(context, 5, start=False) as cluster:
+        start_with_snapshots(cluster)
+        *members, drained, killed = cluster.nodes
+        killed.kill()
+        cluster.wait_ready(owners=4, copies=0)
+        cluster.operator("drain", node=drained)
+        cluster.operator("stop")
+        equal([node.server.wait(30) for node in (*members, drained)], [0] * 4, "the exit codes")

@@ -140,6 +140,7 @@ impl NodeHandle<'_, '_> {
             filling: status.filling.map(|filling| (filling, now.cluster_time())),
             counters: status.counters,
             waiting_for: status.waiting_for,
+            outsiders: status.outsiders,
             writes_behind: status.writes_behind,
             writes_given_up: status.writes_given_up,
             counts,

@@ -43,6 +43,8 @@ pub(crate) struct AdminStatus {
     pub(crate) is_failing_over: bool,
     /// Why this node is not ready, or has no quorum.
     pub(crate) waiting_for: Option<String>,
+    /// Nodes that are running, but are no members.
+    pub(crate) outsiders: Vec<String>,
     /// Writes that this node's copies knew they lacked when they were promoted.
     pub(crate) writes_behind: u64,
     /// How often this node took over from a sole primary while it was catching up.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use fulmar_cluster::membership::{Event, Identity, Membership};
+use fulmar_cluster::membership::{Event, Identity, Membership, NodeState};
 use fulmar_cluster::{NodeId, Time, Topology};
 
 use super::names::Names;
@@ -81,6 +81,17 @@ impl Discovery {
             Some(endpoint) => format!("{:016x} at {endpoint}", node.0),
             None => format!("{:016x}", node.0),
         }
+    }
+
+    /// Describes the nodes that gossip finds alive, although they are no members.
+    pub(super) fn outsiders(&self, topology: &Topology) -> Vec<String> {
+        let alive = (self.membership.known_nodes()).filter(|(_, state)| *state == NodeState::Alive);
+        let nodes = alive.map(|(identity, _)| identity.node);
+        let outsiders = BTreeSet::from_iter(nodes.filter(|&node| topology.member(node).is_none()));
+        outsiders
+            .into_iter()
+            .map(|node| self.describe(node))
+            .collect()
     }
 
     /// Whether other nodes can be told where this one is.

@@ -46,6 +46,8 @@ impl Control<'_> {
             counters: self.coordinator.counters(),
             is_failing_over: self.coordinator.is_failing_over(),
             waiting_for: self.waiting_for(now),
+            outsiders: (self.coordinator.decided())
+                .map_or_default(|topology| self.discovery.outsiders(topology)),
             is_cluster_stopping: self.coordinator.is_cluster_stopping(),
             ..self.admin_status
         };

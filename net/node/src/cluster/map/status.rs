@@ -43,6 +43,8 @@ pub(crate) struct Progress {
     pub detours: Vec<(NodeId, NodeId)>,
     /// Members to which no connection opens.
     pub unreachable: Vec<NodeId>,
+    /// Nodes that are running, but are no members.
+    pub outsiders: Vec<String>,
 }
 
 /// How far a follower is behind, summed over the cores of both nodes.
@@ -99,6 +101,7 @@ struct Status<'v> {
     lag: Vec<LagStatus>,
     detours: Vec<DetourStatus>,
     unreachable: Vec<String>,
+    outsiders: &'v [String],
 }
 
 #[derive(Serialize)]
@@ -304,6 +307,7 @@ impl ClusterView {
                 })
                 .collect(),
             unreachable: progress.unreachable.iter().map(NodeId::to_string).collect(),
+            outsiders: &progress.outsiders,
         };
         serde_json::to_string(&status).expect("structures of numbers and texts")
     }
