@@ -13,6 +13,10 @@ use crate::tool::Ending;
 
 /// The wait ends when the node has not answered for this long, and has neither handed over a range nor stopped.
 const DRAIN_STALL_MAX: Duration = Duration::from_secs(45);
+/// Moves that stand still for so long are given up, if a reason shows.
+const MOVES_STALL_MAX: Duration = Duration::from_secs(20);
+/// The same without a reason. One large range may take minutes.
+const MOVES_SILENCE_MAX: Duration = Duration::from_mins(30);
 /// A node repeats its failover request for ten seconds.
 const FAILOVER_MAX: Duration = Duration::from_secs(20);
 /// CLUSTER BRANCH holds for so long.
@@ -256,10 +260,10 @@ pub(super) fn rebalance(mut node: Node, wanted: &Moves, waits: bool) -> Result<E
     watch_moves(node, matches!(wanted, Moves::Cancel))
 }
 
-/// Shows the moves until they are over.
+/// Shows the moves until they are over, or stand still.
 pub(super) fn watch_moves(mut node: Node, is_cancelled: bool) -> Result<Ending, NodeError> {
     let mut line = Line::new()?;
-    let mut calm = 0;
+    let (mut calm, mut last_left, mut moved) = (0, usize::MAX, Instant::now());
     loop {
         let status = node.status()?;
         let moves = &status.moves;
@@ -278,10 +282,44 @@ pub(super) fn watch_moves(mut node: Node, is_cancelled: bool) -> Result<Ending, 
             line.end();
             return Ok(Ending::Well);
         }
+        let left = moves.to_fill + moves.to_hand_over;
+        if left != last_left {
+            (last_left, moved) = (left, Instant::now());
+        }
+        if let Some(reason) = why_stalled(&node, &status, moved.elapsed()).filter(|_| !is_done) {
+            line.end();
+            outln!(
+                "the moves stand still: {reason}; `fulmar cluster status` shows whether they go on"
+            );
+            return Ok(Ending::Unwell);
+        }
         if line.wait() {
             return Ok(line.leave("moving"));
         }
     }
+}
+
+/// Why waiting for moves is pointless, when they have not advanced for so long.
+fn why_stalled(node: &Node, status: &Status, time: Duration) -> Option<String> {
+    if time < MOVES_STALL_MAX {
+        return None;
+    }
+    let filling = status.members.iter().filter(|member| member.learners > 0);
+    let addresses = Vec::from_iter(filling.map(status::Member::address));
+    let of_full = statuses(node, &addresses).find_map(|other| {
+        let text = other.waiting_for.as_ref();
+        let text = text.filter(|text| text.starts_with("waiting for memory"))?;
+        Some(format!(
+            "{} is {text}",
+            other.member(&other.node)?.address()
+        ))
+    });
+    of_full.or_else(|| match status.moves.paused && status.moves.filling == 0 {
+        true => Some("they are paused".to_owned()),
+        false => {
+            (time >= MOVES_SILENCE_MAX).then(|| "no range has arrived for half an hour".to_owned())
+        }
+    })
 }
 
 /// Sends CLUSTER ADOPT. The node must be the founder of the branch.

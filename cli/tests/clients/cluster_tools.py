@@ -134,3 +134,15 @@ def a_stop_just_after_a_death_and_a_drain_succeeds(context):
         cluster.operator("drain", node=drained)
         cluster.operator("stop")
         equal([node.server.wait(30) for node in (*members, drained)], [0] * 4, "the exit codes")
+
+
+@check(timeout=120, **ONCE)
+def a_rebalance_names_the_node_that_lacks_memory(context):
+    with Cluster(context, 3, max_memory="32MiB", eviction="noeviction", rebuild_delay=600) as cluster:
+        first, second, last = cluster.nodes
+        fill(first, 8_000)
+        last.kill()
+        require("is waiting for memory" in cluster.operator("rebalance", timeout=90, exit_code=1), "no reason is given")
+        for node in first, second:
+            node.call("CONFIG", "SET", "maxmemory", "64mb")
+        cluster.operator("rebalance", timeout=60)
