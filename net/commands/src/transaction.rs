@@ -557,8 +557,8 @@ impl Transaction {
         self.queue.commands[self.executed_count - 1].spec.id
     }
 
-    /// False if memory might run out between its writes. One that stores nothing new always runs, and a script alone has its
-    /// own rule.
+    /// False if memory might run out between its writes. One that only deletes always runs, and a script alone has its own
+    /// rule.
     fn claim_memory(&mut self, shards: &mut dyn ShardSet, now: Now) -> bool {
         if !shards.budget().is_some_and(|budget| budget.needs_claims()) {
             return true;
@@ -573,12 +573,18 @@ impl Transaction {
         if writes.clone().map(|spec| spec.scope).eq([Scope::Script]) {
             return true;
         }
-        if !{ writes }
+        if !(writes.clone())
             .any(|spec| spec.flags.contains(Flags::DENY_OOM) || spec.scope == Scope::Script)
         {
-            let budget = shards.budget().filter(|budget| budget.is_full()).cloned();
-            self.claim = budget.and_then(|budget| budget.claim(Writes::Draining, shards));
-            return true;
+            let Some(budget) = shards.budget().filter(|budget| budget.is_full()).cloned() else {
+                return true;
+            };
+            let kind = match writes.count() > 1 && self.grows_keys(shards, now) {
+                true => Writes::Freeing(0),
+                false => Writes::Draining,
+            };
+            self.claim = budget.claim_in(self.written_shares(shards), kind, shards);
+            return self.claim.is_some();
         }
         let lengths = self
             .queue
@@ -588,6 +594,19 @@ impl Transaction {
         let shares = self.written_shares(shards);
         self.claim = Keyspace::new(shards, now).claim(shares, lengths).ok();
         self.claim.is_some() && self.chains.iter().all(Option::is_some)
+    }
+
+    /// Whether a command may need memory for a key that exists, such as for its first TTL.
+    fn grows_keys(&self, shards: &mut dyn ShardSet, now: Now) -> bool {
+        let (mut keys, mut has_selected) = (Keyspace::new(shards, now), false);
+        self.commands().any(|(spec, args)| {
+            has_selected |= spec.id == CommandId::SELECT;
+            let mut grows = || {
+                let ms_left = keys.entry(args[1]).ms_left();
+                ms_left.is_some_and(|ms| ms.is_none() || !spec.sets_ttl())
+            };
+            spec.may_grow_key() && (has_selected || grows())
+        })
     }
 
     fn written_shares(&self, shards: &mut dyn ShardSet) -> ShareSet {

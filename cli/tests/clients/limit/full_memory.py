@@ -81,6 +81,24 @@ def refused_whole_or_run_whole(context):
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def renames_and_ttls_are_refused_whole(context):
+    """A transaction that needs no memory still runs."""
+    with context.serve(max_memory="16MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        link.ok("SET", "timed", 1, "EX", 900)
+        count = fill_with_numbers(link)
+        use_up_reserve(link)
+        ends = collections.Counter()
+        for key, command in zip(range(count - 1_000, 30_000, -2), itertools.cycle(("EXPIRE", "RENAME"))):
+            growing = (command, key - 1, 900 if command == "EXPIRE" else f"{key:0900}")
+            reply = pipeline(link, [("MULTI",), ("PERSIST", key), growing, ("EXEC",)])[-1]
+            require("EXECABORT" in str(reply) or "OOM" not in str(reply), f"it is torn: {reply}")
+            ends[isinstance(reply, list)] += 1
+        require(ends[False], "none was refused")
+        harmless = [("DEL", count - 1_000), ("EXPIRE", "timed", 800), ("RENAME", "missing", "other")]
+        require(pipeline(link, [("MULTI",), *harmless, ("EXEC",)])[-1][:2] == [1, 1], "one that needs no memory is refused")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def a_script_alone_in_a_transaction_leaves_half_of_the_reserve(context):
     with context.serve(max_memory="16MiB", eviction="noeviction") as server, Connection(server.port) as link:
         fill(link, 20 << 20)

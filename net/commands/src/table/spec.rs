@@ -174,6 +174,27 @@ impl CommandSpec {
         self.flags.contains(Flags::WRITE) && !self.flags.contains(Flags::DENY_OOM)
     }
 
+    /// Whether it is one of those, but can make a key or a field longer. Consumers of streams take what fits instead.
+    pub fn may_grow_key(&self) -> bool {
+        self.sets_ttl()
+            || matches!(
+                self.name,
+                "rename" | "renamenx" | "move" | "smove" | "hgetex"
+            )
+            || matches!(
+                self.name,
+                "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat"
+            )
+    }
+
+    /// Whether it changes only the TTL of its key.
+    pub fn sets_ttl(&self) -> bool {
+        matches!(
+            self.name,
+            "expire" | "pexpire" | "expireat" | "pexpireat" | "getex"
+        )
+    }
+
     /// Whether it takes an element from one list to another, as the workers of queues do.
     pub fn moves_element(&self) -> bool {
         matches!(self.name, "lmove" | "blmove" | "rpoplpush" | "brpoplpush")
