@@ -163,9 +163,10 @@ struct Link {
     grace_ms: u64,
     /// For a direct link that is replaced by a detour: the node through which that goes.
     replaced_by: Option<NodeId>,
-    /// How often it has failed since it was last open, and when that was first and last.
+    /// How often it has failed since it was last open.
     failures: u32,
-    failed_at: (Time, Time),
+    first_failed_at: Time,
+    last_failed_at: Time,
     /// It is to be broken at the next tick, to find out whether a new connection opens.
     must_renew: bool,
 }
@@ -301,7 +302,8 @@ impl Links {
                 grace_ms: 0,
                 replaced_by: None,
                 failures: 0,
-                failed_at: (Time(0), Time(0)),
+                first_failed_at: Time(0),
+                last_failed_at: Time(0),
                 must_renew: false,
             });
             self.links.len() - 1
@@ -661,14 +663,10 @@ impl Link {
     /// Resets a broken link, and starts the pause before the next attempt.
     fn fail(&mut self, now: Time, pause_ms_min: u64) {
         let pause_ms = (PAUSE_MS_MIN << self.failures.min(8)).min(PAUSE_MS_MAX);
-        self.failed_at = (
-            if self.failures == 0 {
-                now
-            } else {
-                self.failed_at.0
-            },
-            now,
-        );
+        if self.failures == 0 {
+            self.first_failed_at = now;
+        }
+        self.last_failed_at = now;
         self.failures += 1;
         self.reset();
         self.state = State::Idle {

@@ -108,7 +108,7 @@ impl Links {
         let failing = self.links.iter().filter(move |link| {
             link.name.relay.or(link.replaced_by).is_none()
                 && link.failures >= UNREACHABLE_FAILURES
-                && link.failed_at.1.ms_since(link.failed_at.0) >= FAILING_MS
+                && link.last_failed_at.ms_since(link.first_failed_at) >= FAILING_MS
                 && now.ms_since(link.used_at) < UNREACHABLE_MS
         });
         failing.filter_map(|link| match link.name.remote {
