@@ -149,7 +149,7 @@ impl Replication {
         led.filter(|copy| copy.gaps.expect_late_node()).count()
     }
 
-    /// Whether a range is one of those.
+    /// Whether its copy of a range lacks such keys, as a primary or as a replica.
     pub fn is_late(&self, range: Range) -> bool {
         (self.copies.get(range)).is_some_and(|copy| copy.gaps.expect_late_node())
     }
