@@ -5,12 +5,14 @@
 //! `is_over` is true, the core shuts the socket down, waits for the last completions, and calls
 //! [`close`](Connection::close).
 
+mod closing;
 mod encrypted;
 mod late_replies;
 mod limits;
 mod long_values;
 mod pushes;
 mod refusal;
+mod sending;
 mod short_steps;
 mod states;
 
@@ -33,7 +35,6 @@ use crate::session::{Served, Session, Stop};
 use crate::shards::contenders::Contender;
 use crate::wire::output::{OUTPUT_BYTES_MAX, Output};
 use crate::wire::pool::Pool;
-use crate::wire::replies::Replies;
 
 /// Receiving stops at this much unparsed input, unless a frame of another node is longer.
 const INPUT_BYTES_MAX: usize = 64 * 1_024;
@@ -424,141 +425,6 @@ impl Connection {
         self.account(dispatcher);
     }
 
-    // --- output ---
-
-    #[inline]
-    pub(crate) fn unsent_bytes(&self) -> usize {
-        let sending = self
-            .sending
-            .map_or(0, |sending| sending.length - sending.sent);
-        self.output.bytes() + sending
-    }
-
-    fn is_full(&self) -> bool {
-        let is_long = (self.unsent_bytes().checked_sub(OUTPUT_BYTES_MAX))
-            .is_some_and(|beyond| beyond >= self.more_bytes());
-        (is_long && self.answers_input() || self.output.is_delayed()) && !self.output.is_held
-    }
-
-    /// Whether its input makes its output grow. If not, it has to read on: the other end may read only once it has sent.
-    fn answers_input(&self) -> bool {
-        !matches!(self.session, Session::OutboundNode(_) | Session::Relay(_))
-    }
-
-    /// For a client that sends first, commands are kept unexecuted while they are shorter than their replies
-    /// would be, and executed otherwise. So the memory for it is at most twice the minimum.
-    fn more_bytes(&self) -> usize {
-        usize::from(self.reader.writes_first) * self.unparsed_bytes() + self.passed_bytes()
-    }
-
-    /// The unsent messages that hold up no command.
-    #[inline]
-    fn passed_bytes(&self) -> usize {
-        match self.reader.may_pass_bytes {
-            0 => 0,
-            bytes => bytes.min(self.output.pushed_bytes()),
-        }
-    }
-
-    /// Whether a client has so many unread replies that its commands have to wait.
-    pub(crate) fn is_slow_reader(&self) -> bool {
-        self.service.is_for_clients() && self.unsent_bytes() >= OUTPUT_BYTES_MAX
-    }
-
-    /// Whether it must be served at the next tick.
-    #[inline]
-    pub(crate) fn wants_tick(&self) -> bool {
-        self.reader.too_much_since.is_some() || self.output.has_mail_left || self.is_slow_reader()
-    }
-
-    /// Checks whether a slow reader has read something since the last tick. If not, it may be sending a long
-    /// pipeline before it reads anything. If the server waited for it, neither side would ever continue.
-    pub(crate) fn check_slow_reader(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
-        let has_taken = std::mem::take(&mut self.reader.has_taken);
-        if has_taken {
-            self.reader.taken_at = dispatcher.now().time;
-        }
-        self.check_backlog(dispatcher, pool);
-        // A subscriber that stays behind would never get its PONG. But a pipeline that causes messages must wait for its client.
-        let is_starved = !std::mem::take(&mut self.reader.has_executed);
-        self.reader.may_pass_bytes = usize::from(is_starved) * self.output.pushed_bytes();
-        self.reader.writes_first =
-            !has_taken && (self.is_slow_reader() || self.output.has_mail_left && self.is_sending());
-    }
-
-    /// Whether a slow reader has stopped for this long.
-    fn has_not_read_for(&self, ms: u64, now: Time) -> bool {
-        now.0 >= self.reader.taken_at.0 + ms && self.has_kernel_not_sent_for(ms)
-    }
-
-    /// A send makes no progress while a slow reader empties the socket's buffer, but the kernel does.
-    fn has_kernel_not_sent_for(&self, ms: u64) -> bool {
-        self.socket
-            .ms_since_sent()
-            .is_none_or(|idle_ms| idle_ms > ms)
-    }
-
-    pub(crate) fn is_sending(&self) -> bool {
-        self.sending.is_some()
-    }
-
-    #[inline]
-    pub(crate) fn start_sending(&mut self, replies: &Replies) {
-        debug_assert!(self.sending.is_none());
-        self.sending = Some(Sending {
-            length: replies.len(),
-            sent: 0,
-            buffer_bytes: replies.heap_bytes(),
-        });
-    }
-
-    /// Begins a send without the back end, and returns how much the socket has taken.
-    pub(crate) fn send_now(&mut self, replies: &mut Replies, pool: &mut Pool) -> usize {
-        let has_values = replies.has_leases();
-        if has_values {
-            pool.fit(&mut replies.bytes);
-        }
-        self.start_sending(replies);
-        if has_values {
-            0
-        } else {
-            self.socket.send_now(&replies.bytes)
-        }
-    }
-
-    /// Whether it may have more to do once its send is complete: to close, to move, or to go on behind a long reply.
-    #[inline]
-    pub(crate) fn awaits_completion(&self) -> bool {
-        self.phase == Phase::Finishing
-            || self.moves_to.is_some()
-            || !self.needs_input
-            || self.output.has_mail_left
-            || self.has_output()
-    }
-
-    /// Notes that `count` more bytes were sent; returns where to continue if there are more.
-    #[inline]
-    pub(crate) fn sent_part(&mut self, count: usize) -> Option<usize> {
-        if self.output.is_metered
-            && let Some(client) = self.session.client()
-        {
-            client.charge_reply(count, self.progress_at);
-        }
-        self.reader.has_taken |= count > 0;
-        let sending = self.sending.as_mut()?;
-        sending.sent += count;
-        if sending.sent < sending.length {
-            return Some(sending.sent);
-        }
-        self.sending = None;
-        None
-    }
-
-    /// Notes that no send is in flight any more, whether it succeeded or not.
-    pub(crate) fn sent_all(&mut self) {
-        self.sending = None;
-    }
-
     /// Sends what a connection to another node begins with.
     pub(crate) fn greet(&mut self, dispatcher: &Dispatcher<'_>) {
         self.session.greet(&mut self.output, dispatcher);
@@ -673,140 +539,5 @@ impl Connection {
             true => Progress::Again,
             false => Progress::Idle,
         }
-    }
-
-    // --- the end ---
-
-    /// Whether the idle timeout applies to the client, and it has neither sent nor read anything for this long.
-    pub(crate) fn is_idle_for(&self, ms: u64, now: Time) -> bool {
-        self.session
-            .last_active()
-            .is_some_and(|time| now.0.saturating_sub(time.0) > ms)
-            && !self.output.awaits_replies()
-            && !self.session.is_gathering()
-            && (!self.is_sending() || self.has_kernel_not_sent_for(ms))
-    }
-
-    /// Whether the client has not authenticated itself for this long.
-    pub(crate) fn is_unproven_for(&self, ms: u64, now: Time) -> bool {
-        self.session.is_unproven_for(ms, now)
-    }
-
-    /// Whether the client has not sent a command yet.
-    pub(crate) fn is_silent(&self) -> bool {
-        self.session.is_silent()
-    }
-
-    /// Notes that the client has read something.
-    pub(crate) fn mark_active(&self, now: Now) {
-        self.session.mark_active(now);
-    }
-
-    /// Its waiter with this ticket must be looked at when it is served.
-    pub(crate) fn note_woken(&mut self, ticket: u64) {
-        self.session.note_woken(ticket);
-    }
-
-    /// Accepts no more input, and closes when all received commands are answered.
-    pub(crate) fn finish(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) -> Progress {
-        let is_draining = match &mut self.session {
-            Session::InboundNode(session) => session.begin_drain(),
-            _ => false,
-        };
-        if !is_draining {
-            self.session
-                .say_goodbye(Goodbye::Stopping, &mut self.output);
-            self.has_remote_closed = true;
-        }
-        self.serve(dispatcher, pool)
-    }
-
-    /// Closes it without sending the rest.
-    pub(crate) fn abort(&mut self) {
-        self.phase = Phase::Aborted;
-    }
-
-    /// The same, and bytes that the kernel has not sent yet are dropped.
-    pub(crate) fn abort_unsent(&mut self) {
-        self.socket.drop_unsent_at_close();
-        self.abort();
-    }
-
-    /// The other end has closed its sending side, and all its bytes have been received.
-    pub(crate) fn note_remote_closed(&mut self) {
-        self.has_remote_closed = true;
-        if let Some(client) = self.session.client_mut() {
-            client.has_closed = true;
-        }
-    }
-
-    /// Asks the socket whether its client has gone, if no receive would report that.
-    pub(crate) fn look_for_close(&mut self) {
-        if let Some(client) = self.session.client_mut()
-            && self.receive == Receive::Idle
-            && self.socket.has_remote_closed()
-        {
-            (client.has_closed, client.is_input_over) = (true, true);
-        }
-    }
-
-    /// Whether its client has gone, or the node is stopping.
-    pub(crate) fn is_input_over(&self) -> bool {
-        self.phase == Phase::Aborted
-            || self.has_remote_closed
-            || self
-                .session
-                .client()
-                .is_some_and(|client| client.has_closed)
-    }
-
-    /// One of its commands is waiting at another node. True if its client has gone meanwhile.
-    pub(crate) fn notice_gone(&mut self) -> bool {
-        let is_aborted = self.phase == Phase::Aborted;
-        let gone = (self.session.client_mut()).filter(|client| is_aborted || client.has_closed);
-        gone.map(Client::give_up_pops).is_some()
-    }
-
-    /// Whether it must be shut down and removed.
-    pub(crate) fn is_over(&self) -> bool {
-        match self.phase {
-            Phase::Open => false,
-            Phase::Finishing => {
-                self.output.is_empty() && self.sending.is_none() && !self.has_output()
-            }
-            Phase::Aborted => true,
-        }
-    }
-
-    /// Whether the kernel, another core or another node still works for it. A client stays in CLIENT LIST until
-    /// then, so that it can tell when its last commands can't be executed any more.
-    pub(crate) fn has_work_in_flight(&self) -> bool {
-        let has_commands = self.service.is_for_clients() && self.output.pending_count() > 0;
-        self.receive != Receive::Idle
-            || self.is_sending()
-            || has_commands
-            || self.session.is_gathering()
-    }
-
-    /// Makes its operations in flight complete.
-    pub(crate) fn shut_down(&mut self) {
-        if !self.is_shut_down {
-            self.is_shut_down = true;
-            self.socket.shut_down();
-        }
-    }
-
-    /// Releases all its resources and closes the socket.
-    pub(crate) fn close(mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
-        self.session.close(self.id, dispatcher);
-        dispatcher.contenders.leave(Contender::Connection(self.id));
-        if let Some(client) = self.session.client_mut() {
-            client.transit.set(0, &dispatcher.process().budget);
-        }
-        dispatcher.memory.account(self.accounted_bytes, 0);
-        self.drop_input(pool);
-        dispatcher
-            .cleanups
-            .release(self.output.discard(pool).into_iter());
     }
 }
