@@ -8,6 +8,21 @@ use crate::time::Time;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version(pub u64);
 
+impl Version {
+    /// No cache counts so far.
+    const DIGEST_BIT: u64 = 1 << 63;
+
+    /// One that is computed from a value, and never stored.
+    pub fn of_digest(digest: u64) -> Self {
+        Self(digest | Self::DIGEST_BIT)
+    }
+
+    /// Whether it could be such a one.
+    pub fn may_be_digest(self) -> bool {
+        self.0 & Self::DIGEST_BIT != 0
+    }
+}
+
 /// All of them. A new value has none, and a change to a part of a value keeps only the client flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attributes {

@@ -222,3 +222,22 @@ def a_deletion_by_another_version_spares_a_value_in_its_grace_time(context):
         require(b"old" in resp.ok("GUARD", "key"), "the stale value is gone")
         equal(ask(server, "DELETE", b"key")[0], 404, "without a condition")
         require(b"old" not in resp.ok("GUARD", "key"), "the stale value stays")
+
+
+@check(timeout=60, **ONCE)
+def versions_protect_a_server_that_has_no_room_for_them(context):
+    def cas(key, version):
+        return binary.binary(packet(0x01, key, bytes(8), os.urandom(100), version))[0][1]
+
+    with serve(context, max_memory="16MiB", eviction="noeviction") as server, Link(server.memcached_port) as binary:
+        batches = [[b"%d" % number for number in range(first, first + 500)] for first in range(0, 150_000, 500)]
+        for keys in batches:
+            binary.binary(b"".join(packet(0x11, key, bytes(8), os.urandom(100)) for key in keys))
+        read = [one for keys in batches for one in binary.binary(b"".join(packet(0x0D, key) for key in keys))]
+        require(all(version for _, _, _, version, *_ in read), "a version is 0")
+        (raced, first), (changed, second), (deleted, third) = [(one[5], one[3]) for one in read if one[3] >> 63][-3:]
+        equal(binary.binary(packet(0x04, deleted, version=third))[0][1], 0, "a delete of an unchanged item")
+        with Connection(server.port) as resp:
+            resp.ok("CONFIG", "SET", "maxmemory", "32mb")
+            resp.ok("SET", changed, "other")
+        equal([cas(raced, first), cas(raced, first), cas(changed, second)], [0, 2, 2], "the statuses")

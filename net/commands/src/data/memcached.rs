@@ -12,6 +12,7 @@ use fulmar_shard::{
     Attributes, Content, Entry, Expiry, Freshness, Head, Item, KeyEvent,
     MemcachedCounter as Counter, Now, Time, ValueSink, Version,
 };
+use xxhash_rust::xxh3::Xxh3;
 
 use super::guard::{LOCK_MS, has_stale_value, locked};
 use crate::arguments::integer;
@@ -39,12 +40,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key verb options value")
         .values(Span::one(4))
         .ruled_like("set")
-        .reads_strings(extends_value)
+        .reads_strings(needs_old_value)
         .docs("7.4.0", "O(1)", "Store a value for a memcached client"),
     write((Access::Delete.name(), 4), Group::String, FAST, Repeat::Never, Keys::first(&["RM", "delete"]), delete)
         .syntax("key verb options")
         .ruled_like("del")
-        .reads_strings(|_| false)
+        .reads_strings(needs_old_value)
         .docs("7.4.0", "O(1)", "Delete or invalidate a key for a memcached client"),
     write((Access::Increment.name(), 4), Group::String, STORES.and(FAST), Repeat::Never, CHANGED, increment)
         .syntax("key verb options")
@@ -94,6 +95,18 @@ impl Found {
         })
     }
 
+    /// For a write. An item without a version counts as having the request's, if that is its digest.
+    fn for_write(entry: &mut Entry<'_, '_>, request: &Request<'_>) -> Self {
+        let mut head = entry.head();
+        if let (Ok(Some(head)), Some(version)) = (&mut head, digest_in(request))
+            && head.attributes.version.is_none()
+            && digest_of(entry, &head.attributes) == version
+        {
+            head.attributes.version = Some(version);
+        }
+        Self::of(head, request)
+    }
+
     fn version(&self) -> Option<u64> {
         match self {
             Self::String(head) => head.attributes.version.map(|version| version.0),
@@ -111,10 +124,26 @@ fn request_of<'c>(call: &Call<'c>, access: Access) -> Parsed<Request<'c>> {
     }
 }
 
-fn extends_value(args: &[&[u8]]) -> bool {
+fn needs_old_value(args: &[&[u8]]) -> bool {
     Request::parse(args[2], args[3]).is_some_and(|request| {
         matches!(request.action, Action::Store(Mode::Append | Mode::Prepend))
+            || digest_in(&request).is_some()
     })
+}
+
+fn digest_in(request: &Request<'_>) -> Option<Version> {
+    (request.version.map(Version)).filter(|version| version.may_be_digest())
+}
+
+/// Stands in for a version that could not be stored. In the binary protocol, a client that got 0 would overwrite any value.
+#[cold]
+fn digest_of(entry: &Entry<'_, '_>, attributes: &Attributes) -> Version {
+    let mut digest = Xxh3::with_seed(attributes.client_flags.into());
+    if let Some(value) = entry.peek_any() {
+        value.parts().for_each(|part| digest.update(part));
+    }
+    digest.update(&[attributes.is_hidden().into()]);
+    Version::of_digest(digest.digest())
 }
 
 fn is_plain_set(args: &[&[u8]]) -> bool {
@@ -345,7 +374,13 @@ fn update(
     if let Some(head) = entry.head()?.filter(|_| notes_time) {
         entry.note_read_time(head.attributes);
     }
-    Ok(entry.head()?.map(|head| Facts {
+    let Some(mut head) = entry.head()? else {
+        return Ok(None);
+    };
+    if request.wants_version && head.attributes.version.is_none() {
+        head.attributes.version = Some(digest_of(entry, &head.attributes));
+    }
+    Ok(Some(Facts {
         ttl_ms: ms_left(new_expiry.unwrap_or_else(|| head.expiry()), now),
         earlier_ttl_ms: ms_left(old.expiry(), now),
         idle_ms: old
@@ -430,7 +465,7 @@ fn store_if(
         return Err(CommandError::Syntax);
     };
     let mut entry = call.keys.entry(call.args[1]);
-    let found = Found::of(entry.head(), request);
+    let found = Found::for_write(&mut entry, request);
     let mut refusal = None;
     match (mode, found, request.version) {
         (Mode::Add, Found::Nothing, _) => entry.expect_addition(),
@@ -522,7 +557,9 @@ fn extend(
     if is_append && !old.attributes.is_hidden() {
         let mut entry = call.keys.entry(key);
         entry.append(call.values.take(ItemCommand::VALUE)?)?;
-        attributes.version = version.filter(|_| entry.annotate(Expiry::Keep, attributes));
+        if version.is_some() && !entry.annotate(Expiry::Keep, attributes) {
+            attributes.version = Some(digest_of(&entry, &attributes));
+        }
     } else {
         call.keys.reserve_for(key, bytes_count, Purpose::Work)?;
         let more = call.value(ItemCommand::VALUE)?;
@@ -555,7 +592,7 @@ fn extend(
 fn delete(call: &mut Call<'_>) -> Replied {
     let (request, now) = (&request_of(call, Access::Delete)?, call.keys.now());
     let mut entry = call.keys.entry(call.args[1]);
-    let found = Found::of(entry.head(), request);
+    let found = Found::for_write(&mut entry, request);
     let new_expiry = request
         .ttl
         .filter(|_| request.invalidates)
@@ -636,7 +673,7 @@ fn increment(call: &mut Call<'_>) -> Replied {
         call.keys.entry(call.args[1]),
         request.action == Action::Increment,
     );
-    let found = Found::of(entry.head(), request);
+    let found = Found::for_write(&mut entry, request);
     let differs = request
         .version
         .is_some_and(|version| version != 0 && found.version() != Some(version));
