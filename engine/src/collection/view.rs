@@ -198,6 +198,16 @@ impl<'a> Collection<'a> {
         ranks
     }
 
+    /// Whether all of a hash's fields have expired by `now`. Looks no further than the first that has not.
+    pub fn has_only_expired(&self, now: FieldDeadline) -> bool {
+        let mut is_expired = true;
+        self.visit(0..self.len(), Direction::Forward, |field| {
+            is_expired = field.deadline <= now;
+            is_expired
+        });
+        is_expired
+    }
+
     /// The number of a sorted set's members with a lower score, or also with this one. O(log n).
     pub fn count_below(&self, score: f64, with_equal: bool) -> usize {
         match self.0 {

@@ -39,7 +39,7 @@ impl Shard {
             && (self.cache.peek(key, now.time))
                 .and_then(|item| item.collection())
                 .filter(|all| all.kind() == CollectionType::Hash)
-                .is_some_and(|hash| hash.expired_ranks(now.for_fields()).len() == hash.len())
+                .is_some_and(|hash| hash.has_only_expired(now.for_fields()))
     }
 
     /// Returns the number of fields. Even with a `count_max` of 0 the hash learns where it has none any more.

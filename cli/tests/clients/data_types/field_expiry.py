@@ -1,6 +1,7 @@
 """Fields that expire: beside redis-server 8, as time passes, and through a failover."""
 
 import contextlib
+import itertools
 import time
 
 from checks import check
@@ -90,6 +91,23 @@ def reads_are_exact(context):
             equal([length, set(names), set(every), set(scanned)], [len(live), live, live, live], "whole reads")
             require(set(some) <= live, "an expired field was picked")
             equal(rest, [[None, None], 0, [-2], 1, 5, 0], "single fields")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def new_fields_inherit_no_ttl_from_a_hash_that_is_gone(context):
+    """Right at the deadline, when the fields have not been reclaimed."""
+    writes = [("HSET", "new", 1), ("HSETNX", "new", 1), ("HINCRBY", "new", 1), ("HSETEX", "FIELDS", 1, "new", 1)]
+    with context.serve() as server, Connection(server.port, 30) as link:
+        for count, kept_count, (name, *rest) in itertools.product((2, 2_000), (0, 1), writes):
+            link.ok("DEL", "hash")
+            link.ok("HSET", "hash", *(word for number in range(count) for word in (number, "v")))
+            link.ok("EXPIRE", "hash", 100)
+            link.ok("HPEXPIRE", "hash", 50, "FIELDS", count - kept_count, *range(kept_count, count))
+            for command in ("MULTI",), (name, "hash", *rest), ("HLEN", "hash"), ("TTL", "hash"):
+                link.ok(*command)
+            time.sleep(0.051)
+            _, length, ttl = link.ok("EXEC")
+            equal([length, ttl > 0], [1 + kept_count, kept_count > 0], f"{name} beside {count} fields")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")

@@ -59,24 +59,39 @@ impl Entry<'_, '_> {
         (self.shard).edit_collection(&self.key, (kind, event.into()), self.now, act)
     }
 
-    /// Removes those of these fields that have expired, so that a write does not find them.
+    /// Removes those of these fields that have expired, so that a write does not find them. A hash with a deadline is deleted if
+    /// all its fields have, since new fields must not inherit that deadline.
     #[inline]
     pub fn expire_fields<'n>(
         &mut self,
         names: impl Iterator<Item = &'n [u8]>,
     ) -> Result<(), CommandError> {
-        if !self.shard.cache.has_field_deadlines() {
+        match self.shard.cache.has_field_deadlines() {
+            true => self.expire_named_fields(names),
+            false => Ok(()),
+        }
+    }
+
+    fn expire_named_fields<'n>(
+        &mut self,
+        names: impl Iterator<Item = &'n [u8]>,
+    ) -> Result<(), CommandError> {
+        let now = self.now.for_fields();
+        let hash = self.peek_collection(CollectionType::Hash)?;
+        let Some(hash) = hash.filter(|hash| hash.earliest() <= now) else {
+            return Ok(());
+        };
+        let (mut expired, mut has_live_field) = (Vec::new(), false);
+        for (name, field) in names.filter_map(|name| Some((name, hash.get(name)?))) {
+            has_live_field |= field.deadline > now;
+            expired.extend((field.deadline <= now).then_some(name));
+        }
+        if !has_live_field && self.ms_left().flatten().is_some() && hash.has_only_expired(now) {
+            self.shard.expired_fields += hash.len() as u64;
+            self.report(KeyEvent::HExpired);
+            self.delete();
             return Ok(());
         }
-        let now = self.now.for_fields();
-        let Some(hash) = self.peek_collection(CollectionType::Hash)? else {
-            return Ok(());
-        };
-        let is_expired = |name: &&[u8]| hash.get(name).is_some_and(|one| one.deadline <= now);
-        let expired: Vec<_> = match hash.earliest() <= now {
-            true => names.filter(is_expired).collect(),
-            false => return Ok(()),
-        };
         self.shard.expired_fields += expired.len() as u64;
         self.edit_collection(CollectionType::Hash, KeyEvent::HExpired, |edit| {
             expired.iter().for_each(|name| _ = edit.remove(name));
