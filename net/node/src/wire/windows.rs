@@ -7,7 +7,7 @@ use super::replies::Replies;
 use super::segment::Coding;
 
 /// A window ends with the piece that makes it this long.
-pub(super) const WINDOW_BYTES: usize = 32 * 1_024;
+pub(super) const WINDOW_BYTES: usize = 2 * PIECE_BYTES;
 /// The most bytes of a value that are coded at a time. Base64 needs a multiple of 3.
 const PIECE_BYTES: usize = PART_BYTES_MAX / 3 * 3;
 
