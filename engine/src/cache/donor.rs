@@ -13,10 +13,14 @@
 //! have more than their tenth of the share, else main lists. So a bin that is only scanned takes no more
 //! than that from the others. Near the tenth it is the kind from which the needy bin itself would
 //! evict, so that pages don't move back and forth.
+//!
+//! Under `VolatileTtl`, ages decide only among the bins whose items expire about as soon as any. The others are *late*.
 
 use std::cmp::Reverse;
 
+use crate::cache::Cache;
 use crate::cache::s3_fifo::FIRST_DIVISOR;
+use crate::eviction::Eviction;
 use crate::order::{ListId, ListKind, Lists, Queues};
 use crate::shares::{ShareId, ShareSet};
 use crate::slab::{Bin, ClassId, Slab};
@@ -27,6 +31,8 @@ const FREE_DIVISOR: usize = 16;
 const DONORS_MAX: usize = 56;
 /// First lists count as long, or short, if they differ from their tenth by more than this fraction of it.
 const TOLERANCE: usize = 5;
+/// Items are late if they have over so many times as long to live as others.
+const LATE_FACTOR: u64 = 2;
 
 /// A bin that can give up a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,15 +88,19 @@ struct Measure {
     kind: ListKind,
     /// Their ages count so many times, since S3-FIFO's first lists turn over faster than the lists of other shares.
     factor: u64,
+    /// A bin is late if all its sampled items have longer to live.
+    ms_left_max: Option<u64>,
 }
 
 impl Measure {
     /// `near` is the kind if none is clearly too long. O(classes).
-    fn of(lists: &Lists, share: ShareId, near: ListKind) -> Self {
+    fn of(cache: &Cache, share: ShareId, near: ListKind) -> Self {
+        let lists = &cache.lists;
         if lists.queues(share) != Queues::Fifo {
             return Self {
                 kind: ListKind::First,
                 factor: 1,
+                ms_left_max: least_ms_left(cache, share).map(|ms| ms.saturating_mul(LATE_FACTOR)),
             };
         }
         let (mut first_bytes, mut all_bytes) = (0, 0);
@@ -105,16 +115,23 @@ impl Measure {
             true => Self {
                 kind: ListKind::First,
                 factor: all_bytes.checked_div(first_bytes).unwrap_or(1) as u64,
+                ms_left_max: None,
             },
             false => Self {
                 kind: ListKind::Main,
                 factor: 1,
+                ms_left_max: None,
             },
         }
     }
 
+    fn is_late(self, cache: &Cache, bin: Bin) -> bool {
+        (self.ms_left_max).is_some_and(|ms_max| cache.sampled_ms_left(bin).all(|ms| ms > ms_max))
+    }
+
     /// `None` if the bin has no page to give by evicting.
-    fn rank(self, lists: &Lists, slab: &Slab, bin: Bin) -> Option<(Rank, ListId)> {
+    fn rank(self, cache: &Cache, bin: Bin) -> Option<(Rank, ListId)> {
+        let (lists, slab) = (&cache.lists, &cache.slab);
         let (list, is_of_kind) = eviction_list(lists, bin, self.kind);
         let count = lists.count(list);
         (count > 0 && can_lose_a_page(lists, slab, bin, count)).then(|| {
@@ -122,7 +139,7 @@ impl Measure {
             (
                 if slab.spares_stubs_of(bin) {
                     Rank(0)
-                } else if is_of_kind {
+                } else if is_of_kind && !self.is_late(cache, bin) {
                     Rank::idle(idle * self.factor)
                 } else {
                     Rank::idle_of_other_kind(idle)
@@ -133,13 +150,30 @@ impl Measure {
     }
 }
 
+/// The least time within which all sampled items of some bin expire, if their share evicts by that. A bin's last page does not count, since new
+/// items would take it back at once.
+fn least_ms_left(cache: &Cache, share: ShareId) -> Option<u64> {
+    let (lists, slab) = (&cache.lists, &cache.slab);
+    if cache.policies[share.index()] != Eviction::VolatileTtl {
+        return None;
+    }
+    let can_give = |&bin: &Bin| {
+        let count = lists.count(ListId::new(bin, ListKind::First));
+        lists.pages_to_go(slab, bin) > 1
+            && can_lose_a_page(lists, slab, bin, count)
+            && !slab.spares_stubs_of(bin)
+    };
+    let bins = slab.bins_of(share).filter(can_give);
+    bins.filter_map(|bin| cache.sampled_ms_left(bin).max())
+        .min()
+}
+
 /// Bins with items or free chunks, in the order in which they should give up a page.
 pub(super) fn by_preference(
-    lists: &Lists,
-    slab: &Slab,
+    cache: &Cache,
     candidates: Candidates,
 ) -> impl Iterator<Item = Donor> + use<> {
-    ranked(lists, slab, candidates, None).0
+    ranked(cache, candidates, None).0
 }
 
 /// A bin that looks for a page.
@@ -161,14 +195,16 @@ pub(super) struct Findings {
 }
 
 impl Needy {
-    pub(super) fn new(lists: &Lists, slab: &Slab, candidates: Candidates, bin: Bin) -> Self {
+    pub(super) fn new(cache: &Cache, candidates: Candidates, bin: Bin) -> Self {
+        let (lists, slab) = (&cache.lists, &cache.slab);
         let near = if may_lose(lists, bin, ListKind::Main) {
             ListKind::Main
         } else {
             ListKind::First
         };
-        let measure = Measure::of(lists, bin.share, near);
-        let idle_max = match may_lose(lists, bin, measure.kind) && !slab.spares_stubs_of(bin) {
+        let measure = Measure::of(cache, bin.share, near);
+        let is_spared = slab.spares_stubs_of(bin) || measure.is_late(cache, bin);
+        let idle_max = match may_lose(lists, bin, measure.kind) && !is_spared {
             true => idle_with_a_page(lists, slab, ListId::new(bin, measure.kind)),
             false => 0,
         };
@@ -188,12 +224,8 @@ impl Needy {
 
     /// The bins that should give up a page for it, best first. None if the others' items are as old or younger: then it evicts
     /// its own.
-    pub(super) fn search(
-        self,
-        lists: &Lists,
-        slab: &Slab,
-    ) -> (impl Iterator<Item = Donor> + use<>, Findings) {
-        let (donors, rank_max) = ranked(lists, slab, self.candidates, Some(self));
+    pub(super) fn search(self, cache: &Cache) -> (impl Iterator<Item = Donor> + use<>, Findings) {
+        let (donors, rank_max) = ranked(cache, self.candidates, Some(self));
         (
             donors,
             Findings {
@@ -207,11 +239,11 @@ impl Needy {
 
 /// The donors, and the highest rank of any bin.
 fn ranked(
-    lists: &Lists,
-    slab: &Slab,
+    cache: &Cache,
     candidates: Candidates,
     needy: Option<Needy>,
 ) -> (impl Iterator<Item = Donor> + use<>, Rank) {
+    let (lists, slab) = (&cache.lists, &cache.slab);
     let mut donors = [(
         Rank::SPARE,
         ListId::new(ClassId::NODE.into(), ListKind::First),
@@ -227,7 +259,7 @@ fn ranked(
     {
         let measure = candidates.evicting.contains(share).then(|| match needy {
             Some(needy) if needy.bin.share == share => needy.measure,
-            _ => Measure::of(lists, share, ListKind::First),
+            _ => Measure::of(cache, share, ListKind::First),
         });
         // A bin is left without free chunks rather than that nothing can be written.
         let free_divisor = if needy.is_none() && lists.queues(share) == Queues::Parted {
@@ -238,7 +270,7 @@ fn ranked(
         for bin in slab.bins_of(share) {
             let found = match has_spare(slab, bin, free_divisor) {
                 true => Some((Rank::SPARE, ListId::new(bin, ListKind::First))),
-                false => measure.and_then(|measure| measure.rank(lists, slab, bin)),
+                false => measure.and_then(|measure| measure.rank(cache, bin)),
             };
             rank_max = found.map_or(rank_max, |(rank, _)| rank.max(rank_max));
             if let Some(found) = found.filter(|&(rank, _)| {

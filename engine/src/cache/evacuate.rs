@@ -83,7 +83,7 @@ impl Cache {
     }
 
     fn evacuate_among(&mut self, candidates: Candidates, taker: Taker) -> bool {
-        donor::by_preference(&self.lists, &self.slab, candidates).any(|donor| {
+        donor::by_preference(self, candidates).any(|donor| {
             (donor.has_spare || !self.awaits_unpinning(donor.list.bin()))
                 && self.start_evacuation(donor, taker)
         }) || candidates.evicting.iter().any(|share| {

@@ -143,7 +143,7 @@ impl Cache {
             .only_queues()
             .is_some_and(|only| only != Queues::Parted)
             || self.has_dead_trees()
-            || donor::by_preference(&self.lists, &self.slab, self.candidates(None))
+            || donor::by_preference(self, self.candidates(None))
                 .next()
                 .is_some()
     }
@@ -186,10 +186,7 @@ impl Cache {
 
     /// A bin with free chunks, or with older items than `bin`.
     pub(super) fn donor_for(&mut self, bin: Bin, candidates: Candidates) -> Option<Donor> {
-        let (needy, evicted) = (
-            Needy::new(&self.lists, &self.slab, candidates, bin),
-            self.victims_count(),
-        );
+        let (needy, evicted) = (Needy::new(self, candidates, bin), self.victims_count());
         let is_recent =
             |at| bin.chunks_per_page() > 1 && evicted.wrapping_sub(at) < EVICTIONS_PER_SEARCH;
         if self
@@ -198,7 +195,7 @@ impl Cache {
         {
             return None;
         }
-        let (donors, findings) = needy.search(&self.lists, &self.slab);
+        let (donors, findings) = needy.search(self);
         self.last_search = Some((findings, evicted));
         donors
             .take(DONORS_PER_LOOK_MAX)

@@ -223,11 +223,9 @@ impl Cache {
     /// The item that expires soonest among those at the tail of a bin's list. The later half of them moves to the
     /// front, so items that expire soon gather at the tail.
     fn ending_soonest(&mut self, bin: Bin) -> Option<Handle> {
-        let tail = self.lists.tail(ListId::new(bin, ListKind::First));
-        let items = std::iter::successors(tail, |&item| self.slab.previous(item).some());
         let mut compared = [(Time(u64::MAX), Handle::NONE); COMPARED_ITEMS_MAX];
         let mut count = 0;
-        for (place, item) in compared.iter_mut().zip(items) {
+        for (place, item) in compared.iter_mut().zip(self.oldest_items(bin)) {
             let deadline = self.deadline(item).filter(|_| self.is_evictable(item));
             *place = (deadline.unwrap_or(Time(u64::MAX)), item);
             count += 1;
@@ -239,5 +237,19 @@ impl Cache {
         }
         let soonest = compared.first().map(|&(_, item)| item);
         soonest.filter(|&item| self.is_evictable(item))
+    }
+
+    /// The times to live of the oldest and the newest items in a bin's first list.
+    pub(super) fn sampled_ms_left(&self, bin: Bin) -> impl Iterator<Item = u64> {
+        let (list, count) = (ListId::new(bin, ListKind::First), COMPARED_ITEMS_MAX / 2);
+        let newest = self.lists.iter(&self.slab, list).take(count);
+        let deadlines =
+            (self.oldest_items(bin).take(count).chain(newest)).map(|item| self.deadline(item));
+        deadlines.map(|at| at.map_or(u64::MAX, |at| at.0.saturating_sub(self.latest.0)))
+    }
+
+    fn oldest_items(&self, bin: Bin) -> impl Iterator<Item = Handle> {
+        let tail = self.lists.tail(ListId::new(bin, ListKind::First));
+        std::iter::successors(tail, |&item| self.slab.previous(item).some())
     }
 }

@@ -32,7 +32,7 @@ impl Cache {
     pub(in crate::cache) fn are_stubs_next(&self) -> bool {
         self.flash_stats().items > 0
             && self.evacuation.is_none()
-            && donor::by_preference(&self.lists, &self.slab, self.candidates(None))
+            && donor::by_preference(self, self.candidates(None))
                 .next()
                 .is_some_and(|donor| {
                     let bin = donor.list.bin();

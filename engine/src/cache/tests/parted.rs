@@ -144,6 +144,57 @@ fn what_ends_soon_goes_first() {
     cache.check_integrity();
 }
 
+#[test]
+fn what_ends_late_outlasts_a_flood_of_another_size() {
+    const LATE: Expiry = Expiry::At(Time(100_000_000));
+    for (late_len, soon_len) in [(100, 2_000), (2_000, 100), (300, 70_000)] {
+        for comes_first in [true, false] {
+            let mut cache = cache(32 * MIB, Eviction::VolatileTtl);
+            let (late_count, flood_count) = (MIB / late_len, 40 * MIB / soon_len);
+            let flood = |cache: &mut Cache, prefix: &str| {
+                for number in 0..flood_count {
+                    set(cache, &format!("{prefix}{number:06}"), soon_len, SOON).expect("room");
+                }
+            };
+            if !comes_first {
+                flood(&mut cache, "a");
+            }
+            let names = Vec::from_iter((0..late_count).map(|number| format!("l{number:06}")));
+            for name in &names {
+                set(&mut cache, name, late_len, LATE).expect("room");
+            }
+            flood(&mut cache, "b");
+            let kept = names.iter().filter(|name| has(&cache, name)).count();
+            assert!(
+                kept * 100 >= late_count * 97,
+                "{kept} of {late_count}, {late_len}, {soon_len}"
+            );
+            cache.check_integrity();
+        }
+    }
+}
+
+#[test]
+fn mixed_ttls_favour_no_size() {
+    let mut cache = cache(32 * MIB, Eviction::VolatileTtl);
+    let (lengths, mut lasting) = ([100, 700, 3_000], [const { Vec::new() }; 3]);
+    for number in 0..130_000_u64 {
+        let random = HASHER.hash(&number.to_le_bytes()) as usize;
+        let (size, ms) = (random % 3, [600_000, 3_600_000, 86_400_000][random / 3 % 3]);
+        let name = format!("{number:06}");
+        set(
+            &mut cache,
+            &name,
+            lengths[size],
+            Expiry::At(Time(ms + number)),
+        )
+        .expect("room");
+        lasting[size].extend((ms > 3_600_000).then_some(name));
+    }
+    let kept = lasting.map(|names| names.iter().filter(|name| has(&cache, name)).count());
+    assert!(kept[0] * 3 > kept[2] * 2, "{kept:?}");
+}
+
 /// For all policies, also if a second change comes before the work of the first is done.
 #[test]
 fn a_change_of_the_policy_keeps_its_promise_at_once() {
