@@ -406,6 +406,11 @@ impl Shard {
         self.keep_hot_keys_plain();
     }
 
+    /// To be called before the first write. Otherwise the items written before the first tick count as used at time 0.
+    pub fn start_clock(&mut self, now: Time) {
+        self.cache.tick(now);
+    }
+
     /// Counts a read of a key, for the detection of hot keys and for the eviction in its copies.
     #[inline]
     pub(crate) fn note_read(&mut self, key: &Key<'_>) {

@@ -192,3 +192,20 @@ def no_touch_inside_multi_covers_all_nodes(context):
                             ("CLIENT", "NO-TOUCH", "OFF"), ("MGET", *behind)])
             require((reply := link.ok("EXEC")) == [[b"1"] * 2, b"OK"] * 2 + [[b"1"] * 2], f"EXEC: {reply}")
             require_ages(link, dict.fromkeys(before + behind, 0) | dict.fromkeys(between, DAY), f"after {first[0]}")
+
+
+@check(timeout=60, **ONCE)
+def idle_times_hold_from_the_start_and_on_flash(context):
+    def write(prefix, count):
+        send_all(link, (("SET", f"{prefix}{number}", os.urandom(2_000)) for number in range(count)))
+
+    def idle_times():
+        return [link.ok("OBJECT", "IDLETIME", f"first{number}") for number in range(0, 200, 20)]
+
+    with flash_flags(max_memory="16MiB") as flags, context.serve(**flags) as server, loaded(server.port) as link:
+        write("first", 500)
+        require(max(idle_times()) < 60, f"just written: {idle_times()}")
+        for lap in range(20):
+            time.sleep(0.3)
+            write(f"{lap}:", 450)
+        require(min(idle_times()) >= 3, f"on flash: {idle_times()}")

@@ -128,6 +128,7 @@ impl Boot {
             first_version: fulmar_engine::Version(host.random() >> 2),
         };
         let mut shard = Shard::new(index, engine, host.random())?;
+        shard.start_clock(fulmar_engine::Time(host.boot_ms()));
         shard.detect_hot_keys(config.hot_key_rps);
         shard.pace = fulmar_shard::Pace::Brief(host.brief_work_max());
         if let Some(separators) = &config.prefix_separators {
