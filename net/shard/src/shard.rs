@@ -415,6 +415,12 @@ impl Shard {
     #[inline]
     pub(crate) fn note_read(&mut self, key: &Key<'_>) {
         self.hot_keys.note(Use::Read, key);
+        self.note_use(key);
+    }
+
+    /// Tells a key's copies of a use that they get no write for, so that they don't evict it.
+    #[inline]
+    pub(crate) fn note_use(&mut self, key: &Key<'_>) {
         if let Some(replica) = &mut self.replica
             && !self.cache.is_untouched()
         {

@@ -209,3 +209,33 @@ def idle_times_hold_from_the_start_and_on_flash(context):
             time.sleep(0.3)
             write(f"{lap}:", 450)
         require(min(idle_times()) >= 3, f"on flash: {idle_times()}")
+
+
+@check(timeout=120, **ONCE)
+def commands_without_effect_keep_their_keys(context):
+    """At the primary, and at its replica."""
+    uses = {
+        "SET K 1": ["SET K 2 NX", "SETNX K 2", "SET K 2 IFEQ 3", "EXPIRE K 9 XX", "PERSIST K", "SETBIT K 0 0"],
+        "SADD K a": ["SADD K a", "SREM K b", "SMOVE K other b"], "ZADD K 1 a": ["ZADD K 1 a"], "PFADD K a": ["PFADD K a"],
+        "HSET K a 1": ["HSETNX K a 2", "HSETEX K FNX FIELDS 1 a 2"], "XADD K 1 a b": ["XREAD STREAMS K 1"],
+    }
+    keys = {use: first for first, all_uses in uses.items() for use in all_uses}
+
+    def command(text, key):
+        return [key if word == "K" else word for word in text.split()]
+
+    with Cluster(context, 3, layout="whole", max_memory="16MiB") as cluster:
+        (primary,) = cluster.owners()
+        other = next(node for node in cluster.nodes if node is not primary)
+        with primary.connect() as link:
+            send_all(link, [command(first, key) for key, first in {**keys, "unused": "SET K 1"}.items()])
+            for lap in range(30):
+                send_all(link, (("SET", f"{lap}:{number}", os.urandom(number % 100)) for number in range(10_000)))
+                time.sleep(0.1)
+                require(existing(link, keys) == list(keys), f"the primary has only {existing(link, keys)}")
+                frames(link, [command(use, use) for use in keys])
+            require(not existing(link, ["unused"]), "nothing was evicted")
+        primary.kill()
+        wait_until(lambda: other.call("SET", "probe", 1) == b"OK", 20, "a failover")
+        with other.connect() as link:
+            require(existing(link, keys) == list(keys), f"the replica has only {existing(link, keys)}")

@@ -80,6 +80,8 @@ fn expire(call: &mut Call<'_>, unit: Unit, clock: Clock) -> Replied {
         entry.delete();
     } else if is_due {
         entry.set_expiry(Expiry::At(now.time_of(at)))?;
+    } else {
+        entry.mark_used();
     }
     call.reply_integer(is_due)
 }
@@ -104,6 +106,8 @@ fn persist(call: &mut Call<'_>) -> Replied {
     let expires = entry.ms_left().flatten().is_some();
     if expires {
         entry.set_expiry(Expiry::Never)?;
+    } else {
+        entry.mark_used();
     }
     call.reply_integer(expires)
 }

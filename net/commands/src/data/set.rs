@@ -158,7 +158,7 @@ fn set_with_options(call: &mut Call<'_>) -> Replied {
 fn may_add(call: &mut Call<'_>) -> bool {
     let mut entry = call.keys.entry(call.args[1]);
     entry.expect_addition();
-    !entry.exists()
+    !entry.mark_used()
 }
 
 fn get_set(call: &mut Call<'_>) -> Replied {

@@ -165,7 +165,8 @@ impl Comparison {
     /// Compares with the argument at `position`. A missing key equals nothing.
     pub(super) fn holds(self, call: &mut Call<'_>, position: usize) -> Parsed<bool> {
         let given = call.value(position)?;
-        let entry = call.keys.entry(call.args[1]);
+        let mut entry = call.keys.entry(call.args[1]);
+        entry.mark_used();
         let is_equal = match entry.peek_string()? {
             None => false,
             Some(_) if !self.is_of_digest => entry.has_string(&given)?,

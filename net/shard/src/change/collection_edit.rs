@@ -300,8 +300,9 @@ impl Shard {
                 true => Effect::Edited(before, &changes),
                 false => Effect::Whole,
             };
-            if let Some(cause) = cause {
-                self.emit_write(key, cause, effect, is_new, now);
+            match cause {
+                Some(cause) => self.emit_write(key, cause, effect, is_new, now),
+                None => self.note_use(key),
             }
             if is_emptied {
                 self.report(KeyEvent::Del, key);

@@ -121,6 +121,15 @@ impl<'s, 'k> Entry<'s, 'k> {
         self.end_read(exists)
     }
 
+    /// Keeps it from eviction, for a command that finds nothing to do with it; false if it is missing.
+    pub fn mark_used(&mut self) -> bool {
+        let exists = self.shard.cache.touch(&self.key, self.now.time);
+        if exists {
+            self.shard.note_use(&self.key);
+        }
+        exists
+    }
+
     /// `None` if it is missing, `Some(None)` if it does not expire.
     pub fn ms_left(&self) -> Option<Option<i64>> {
         let item = self.shard.cache.peek(&self.key, self.now.time)?;
@@ -365,9 +374,15 @@ impl<'s, 'k> Entry<'s, 'k> {
         }))
     }
 
-    /// Uses its value.
+    /// Uses its value, for a write that may change nothing.
     #[inline]
     pub fn use_string(&mut self) -> Result<Option<ItemValue<'_>>, CommandError> {
+        self.shard.note_use(&self.key);
+        self.get_string()
+    }
+
+    #[inline]
+    fn get_string(&mut self) -> Result<Option<ItemValue<'_>>, CommandError> {
         let item = self.shard.cache.get(&self.key, self.now.time);
         item.as_ref().map(string_of).transpose()
     }
@@ -378,7 +393,7 @@ impl<'s, 'k> Entry<'s, 'k> {
         &mut self,
         read: impl FnOnce(&ItemValue<'_>) -> R,
     ) -> Result<Option<R>, CommandError> {
-        let result = self.use_string()?.map(|value| read(&value));
+        let result = self.get_string()?.map(|value| read(&value));
         self.end_read(result.is_some());
         Ok(result)
     }

@@ -270,6 +270,7 @@ fn set_and_expire(call: &mut Call<'_>) -> Replied {
     let hash = entry.peek_collection(Hash)?;
     let exists = |name| hash.is_some_and(|hash| hash.get(name).is_some());
     if must_exist.is_some_and(|must| fields.iter().any(|&[name, _]| exists(name) != must)) {
+        entry.mark_used();
         return call.reply_integer(false);
     }
     entry.edit_collection(Hash, KeyEvent::HSet, |edit| {

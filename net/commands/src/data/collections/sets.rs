@@ -124,6 +124,7 @@ fn move_member(call: &mut Call<'_>) -> Replied {
         return call.reply_integer(0);
     };
     if !is_member {
+        call.keys.entry(from).mark_used();
         call.keys.entry(to).peek_collection(Set)?;
     } else if from != to {
         // This can fail, so it comes first.

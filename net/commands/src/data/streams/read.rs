@@ -452,6 +452,7 @@ impl<'a> Read<'a> {
         self.expect_work(call, &starts)?;
         for (&key, &start) in self.keys.iter().zip(&starts) {
             let Some((mut part, bytes)) = self.choose(call, key, start)? else {
+                call.keys.entry(key).mark_used();
                 failure = self
                     .reader
                     .and_then(|(group, name)| mark_seen(call, key, group, name).err())
