@@ -63,6 +63,16 @@ def commands_outlive_restarts_until_the_file_is_edited(context):
             wait_until(lambda: rules(link) == ["default", "shop DB 3"], 10, "the edited rule holds")
 
 
+@check(timeout=60, **ONCE)
+def a_snapshot_saves_them_again(context):
+    with tempfile.TemporaryDirectory() as folder:
+        with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
+            link.ok("SHARE", "SET", "shop", "DB", 3)
+            pathlib.Path(folder, "shares.records").unlink()
+        with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
+            require(rules(link) == ["default", "shop DB 3"], f"after a restart: {rules(link)}")
+
+
 @check(timeout=90, **ONCE)
 def all_nodes_get_them(context):
     def rules_of(node):

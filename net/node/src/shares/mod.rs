@@ -112,6 +112,14 @@ impl ShareRules {
             .map_or(Some(Ok(())), |file| file.result())
     }
 
+    /// Writes the file anew, since it may have been deleted, or a full disk may have room again.
+    pub(crate) fn save_again(&self, host: &Arc<dyn Host>) {
+        let records = lock(&self.records);
+        if let Some(file) = self.file.as_ref().filter(|_| records.has_changes()) {
+            file.save(records.text_for_disk().into(), host);
+        }
+    }
+
     /// Changes the records and saves them, unless `change` fails. True if they differ.
     pub(crate) fn update(
         &self,

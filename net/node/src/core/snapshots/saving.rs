@@ -48,7 +48,9 @@ pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
         }
         return is_wanted;
     };
-    if let Some(outcome) = attempt.file.take_outcome() {
+    if dispatcher.process().shares.saved().is_some()
+        && let Some(outcome) = attempt.file.take_outcome()
+    {
         attempt.is_closed.store(true, Relaxed);
         let ending = lock(&attempt.ending).unwrap_or(Err("it was not finished"));
         if attempt.is_outgrown() {
@@ -135,6 +137,8 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
         .host
         .create_snapshot(&config.file(), state.replaceable))
     .map_err(|error| describe(&error, dispatcher))?;
+    // Without their rules, the next start could evict protected keys.
+    process.shares.save_again(&process.host);
     let attempt = Attempt {
         id: process.host.random(),
         format: format_for(process),
