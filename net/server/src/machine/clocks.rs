@@ -37,9 +37,12 @@ impl Clocks for System {
     }
 
     fn unix_offset_ms(&self) -> i64 {
-        let boot = nanoseconds(ClockId::Boottime);
-        let unix = nanoseconds(ClockId::Realtime);
-        let offset_ms = (unix - boot).div_euclid(1_000_000) + 1;
+        let read = || {
+            let boot = nanoseconds(ClockId::Boottime);
+            nanoseconds(ClockId::Realtime) - boot
+        };
+        // A pause between the two clocks makes a reading too high, so that keys would expire early.
+        let offset_ms = read().min(read()).div_euclid(1_000_000) + 1;
         i64::try_from(offset_ms).unwrap_or(i64::MAX)
     }
 
