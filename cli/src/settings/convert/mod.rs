@@ -220,6 +220,10 @@ mod tests {
                 "requirepass x\nrequirepass ''",
                 "line 1, requirepass: not needed",
             ),
+            (
+                "maxmemory 1gb\nmaxmemory 0",
+                "line 1, maxmemory: not needed",
+            ),
             ("requirepass 007", "requirepass = \"007\""),
             ("requirepass \"a \\\"#b\"", "requirepass = \"a \\\"#b\""),
             (

@@ -120,12 +120,16 @@ fn of_server(directives: &[Directive]) -> Translation {
         .into_iter()
         .chain(is_append_only.then_some(APPEND_ONLY_SECONDS))
         .min();
+    let memory_limit = all().rfind(|words| words[0] == "maxmemory");
     let normal_limit = all().rfind(|words| {
         words.starts_with(&["client-output-buffer-limit", "normal"].map(String::from))
     });
     let mut translation = each_line(directives, |name, values| match (name, values) {
         // A later line has turned it off.
         ("appendonly", ["yes"]) if !is_append_only => judge(name, &["no"], period),
+        ("maxmemory", _) if memory_limit.is_some_and(|last| last[1..] != *values) => {
+            Some(Verdict::NotNeeded("a later line replaces it"))
+        }
         ("client-output-buffer-limit", ["normal", ..])
             if normal_limit.is_some_and(|last| last[1..] != *values) =>
         {
