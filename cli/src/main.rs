@@ -125,6 +125,21 @@ fn ignore_service_link(flag: Arg) -> Arg {
     }
 }
 
+/// Only wrong underscores count, as in Redis's `maxmemory`. Containers get many other variables that begin with `FULMAR_`.
+fn warn_of_misspelt_variables() {
+    let command = Arguments::command();
+    let flags =
+        (command.find_subcommand("serve").into_iter()).flat_map(clap::Command::get_arguments);
+    let given = Vec::from_iter(env::vars_os().filter_map(|(name, _)| name.into_string().ok()));
+    for right in flags.filter_map(|flag| flag.get_env()?.to_str()) {
+        let is_wrong =
+            |name: &&String| *name != right && name.replace('_', "") == right.replace('_', "");
+        for wrong in given.iter().filter(is_wrong) {
+            tracing::warn!("the variable {wrong} is ignored; did you mean {right}?");
+        }
+    }
+}
+
 fn main() -> ExitCode {
     let code = run();
     let Some(error) = output::failure() else {
@@ -197,6 +212,7 @@ fn serve(
     let config = started.resolve();
     let mut config = config.map_err(|error| settings.locate(error))?;
     started.warn_of_odd_password();
+    warn_of_misspelt_variables();
     config.file = settings.file()?;
     config.log = Some(log.clone());
     let mut reloader = Reloader::new(settings, started)?;

@@ -160,8 +160,9 @@ def configuration_file_and_environment(context):
         relative = ("env", f"--chdir={directory}")
         with context.serve(config="fulmar.toml", wrapper=relative) as server, Connection(server.port) as link:
             require(b"\nconfig_file:%s\r\n" % path.encode() in link.ok("INFO"), "a relative path")
-    with context.serve() as server, Connection(server.port) as link:
+    with context.serve(wrapper=("env", "FULMAR_MAXMEMORY=1GiB")) as server, Connection(server.port) as link:
         require(b"\nconfig_file:\r\n" in link.ok("INFO"), "a file without one")
+        require("did you mean FULMAR_MAX_MEMORY?" in server.output("stderr"), "a misspelt variable is not reported")
 
 
 if __name__ == "__main__":
