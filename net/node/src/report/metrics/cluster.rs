@@ -45,7 +45,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "forwards_failed",
-            "Forwarded commands that got no reply",
+            "Commands that could not be forwarded, or that got no reply from the other node. Some of them may have been executed",
             counts.forwards_failed,
         ),
         (
@@ -55,22 +55,22 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "elections",
-            "Decisions by this node to remove or replace a dead member",
+            "Times that the cluster removed or replaced a dead member at this node's proposal",
             counts.elections,
         ),
         (
             "lost_ranges",
-            "Ranges that lost some or all of their items in failovers decided by this node",
+            "Ranges that lost some or all of their items in a failover. Only the node that proposed the failover counts them",
             counts.lost_ranges,
         ),
         (
             "divergences",
-            "Times that this node served in a minority whose version of the data (its branch) was later discarded",
+            "Times that this node served clients as part of a minority, and the minority's version of the data was later discarded",
             counts.divergences,
         ),
         (
             "aborted_hand_overs",
-            "Hand-overs (planned changes of primary) that timed out",
+            "Ranges whose hand-over (planned change of primary) timed out. Each attempt counts",
             counts.aborted_hand_overs,
         ),
         (
@@ -80,7 +80,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "divergent_keys",
-            "Keys written on this node and then overwritten by another primary's values",
+            "Keys whose last writes this node discarded. It had executed the writes as the primary, but the next primary did not have them",
             replication.counts.divergent_keys,
         ),
         (
@@ -90,12 +90,12 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "writes_behind",
-            "Writes that this node's replicas were known to be missing when a failover made them primaries",
+            "Writes that this node had not received when a failover made it the primary of their range. Only writes that the old primary had announced are counted",
             replication.counts.writes_behind,
         ),
         (
             "writes_given_up",
-            "Writes that this node had confirmed to clients, but that the new primaries had not acknowledged when this node was replaced as primary or its partition healed",
+            "Writes that this node reported to clients as successful, but that may be lost. The new primaries had not acknowledged them when they replaced this node, or when a partition healed",
             counts.writes_given_up,
         ),
         (
@@ -105,17 +105,17 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "invalidated_keys",
-            "Cached values that this node dropped because they had been deleted or replaced by a write that the cluster later discarded, such as a minority's write",
+            "Evictable keys that this node removed because their values may be outdated. A client had deleted or replaced them on another node, for example in a minority, and the cluster did not keep that write",
             replication.counts.invalidated_keys,
         ),
         (
             "merged_keys",
-            "Keys that this node restored from the data of a node that returned after the cluster had continued without it",
+            "Keys that this node restored from another node's data, when that node rejoined the cluster",
             replication.counts.merged_keys,
         ),
         (
             "unmerged_keys",
-            "Keys that this node could not restore to the cluster when it returned, because they were too old or clients had written them in the meantime",
+            "Keys that this node still had when it rejoined the cluster, but could not restore. Clients had written them in the meantime, they were too old or too large, or their database no longer existed",
             replication.counts.unmerged_keys,
         ),
     ] {
@@ -132,7 +132,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         };
         detours.get_or_create(&label).set(1);
     }
-    let help = "1 if this node reaches the member in the label node only through the member in the label relay";
+    let help = "1 if this node can reach a member only through a third node. The label node names the member, and the label relay names the third node";
     registry.register("detour", help, detours);
     let unreachable_count = shared.detours.unreachable().len();
     let help = "Members to which this node can't open a connection, not even through a third node";
@@ -170,7 +170,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "shortage_zones",
-            "Ranges that have two copies in one zone",
+            "Ranges that have two or more complete copies on nodes with the same --zone",
             shortage.ranges_sharing_a_zone as u64,
         ),
         (
@@ -185,7 +185,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "ready",
-            "1 if this node is a member and its copies are complete",
+            "1 if this node is serving as a member and its copies are complete. A node that has rejoined the cluster must also have sent the keys that it still had to their primaries",
             u64::from(status.is_ready && process.merges_count() == 0),
         ),
     ] {
@@ -208,7 +208,7 @@ fn register_lags(followers: &[FollowerLag], registry: &mut Registry) {
     for (name, help, family) in [
         (
             "replication_lag_entries",
-            "Writes that a follower has not acknowledged and that a failover to it would lose",
+            "Writes that a follower has not acknowledged. A failover to that follower could lose them",
             entries,
         ),
         (

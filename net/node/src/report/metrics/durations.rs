@@ -79,7 +79,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
     let called = called.filter(|(_, one)| one.durations.count() > 0);
     registry.register(
         "command_duration_seconds",
-        "Command durations; for single-key and @fast commands, only one call in 16 is timed, and it counts as 16 calls",
+        "Time that commands took to execute. For single-key commands and those in the ACL category @fast, only one call in 16 is timed, and it counts as 16 calls",
         Histograms(called.collect()),
     );
 }

@@ -58,12 +58,12 @@ const TOTALS: [(&str, &str, Read); 26] = [
     ),
     (
         "connections_accepted",
-        "Connections accepted",
+        "Client connections accepted",
         |handle, _| count(handle, |c| &c.connections_accepted),
     ),
     (
         "connections_refused",
-        "Connections refused because there were too many",
+        "Client connections refused because of maxclients, a lack of memory, or protected mode",
         |handle, _| count(handle, |c| &c.connections_refused),
     ),
     (
@@ -84,27 +84,27 @@ const TOTALS: [(&str, &str, Read); 26] = [
     ),
     (
         "borrows",
-        "Commands that this core executed itself on another core's shard, by borrowing (briefly locking) that shard",
+        "Commands that this core ran on another core's shard. To do so, it briefly locks (borrows) that shard",
         |handle, _| count(handle, |c| &c.borrows),
     ),
     (
         "borrows_failed",
-        "Times that this core could not borrow (briefly lock) another core's shard, because the shard was busy",
+        "Times that this core could not lock (borrow) a shard, because another core was using it",
         |handle, _| count(handle, |c| &c.borrows_failed),
     ),
     (
         "split_commands",
-        "Commands and transactions on the keys of several busy shards that were split into one part for each shard",
+        "Commands and transactions that were split into one part per shard, because their keys were in several busy shards",
         |handle, _| count(handle, |c| &c.split_commands),
     ),
     (
         "own_hot_copy_reads",
-        "Reads of this node's own hot keys that were answered from a cached reply, without using the key's shard",
+        "Reads of this node's own hot (very often used) keys that were answered from a cached reply, without using the key's shard",
         |handle, _| count(handle, |c| &c.own_copy_reads),
     ),
     (
         "combined_increments",
-        "Increments of hot counters that were combined with other increments into one command",
+        "Increments, such as INCR, that were combined with other increments of the same key and executed as one command",
         |handle, _| {
             count(handle, |c| &c.combined_in_batches) + count(handle, |c| &c.forwards_combined)
         },
@@ -133,13 +133,17 @@ const TOTALS: [(&str, &str, Read); 26] = [
     ("misses", "Reads that did not find their key", |_, stats| {
         stats.misses
     }),
-    ("sets", "Values stored", |_, stats| stats.sets),
+    (
+        "sets",
+        "Times that a value was stored or a collection was changed",
+        |_, stats| stats.sets,
+    ),
     ("evicted_items", "Items evicted to make room", |_, stats| {
         stats.evicted
     }),
     (
         "evicted_early_items",
-        "Items evicted ahead of their turn, because their 64 KiB memory page had to be emptied and there was no room to move them; included in fulmar_evicted_items_total",
+        "Items evicted earlier than the eviction policy would have chosen. Their 64 KiB memory page had to be emptied, and no other page had room for them. They also count in fulmar_evicted_items_total",
         |_, stats| stats.evicted_early,
     ),
     ("expired_items", "Items that expired", |_, stats| {
@@ -170,18 +174,26 @@ const LEVELS: [(&str, &str, Read); 15] = [
         "Memory used by items, the index of keys, compression dictionaries and buffers; the sum over all cores is used_memory in INFO",
         |_, stats| super::info::used_bytes(stats),
     ),
-    ("items", "Items held", |_, stats| stats.items),
+    (
+        "items",
+        "Stored items, including expired ones that have not been removed yet",
+        |_, stats| stats.items,
+    ),
     (
         "items_with_ttl",
         "Stored items that have a TTL",
         |_, stats| stats.items_with_ttl,
     ),
-    ("key_bytes", "Bytes of stored keys", |_, stats| {
-        stats.key_bytes
-    }),
-    ("value_bytes", "Bytes of stored values", |_, stats| {
-        stats.value_bytes
-    }),
+    (
+        "key_bytes",
+        "Total length of the names of the stored keys, without their values",
+        |_, stats| stats.key_bytes,
+    ),
+    (
+        "value_bytes",
+        "Total size of the values in memory, after any compression",
+        |_, stats| stats.value_bytes,
+    ),
     (
         "compressed_items",
         "Strings that are stored compressed",
@@ -199,7 +211,7 @@ const LEVELS: [(&str, &str, Read); 15] = [
     ),
     (
         "memory_limit_bytes",
-        "The shard's memory limit",
+        "This shard's current part of the node's memory limit. The sum over all cores is the node's limit",
         |_, stats| stats.memory_bytes_max,
     ),
     (
@@ -226,12 +238,12 @@ const LEVELS: [(&str, &str, Read); 15] = [
     ),
     (
         "leased_bytes",
-        "Bytes of values being sent directly from cache memory",
+        "Bytes of stored values that are being sent right now without being copied to a buffer",
         |_, stats| stats.leased_bytes,
     ),
     (
         "connection_bytes",
-        "Memory used by connections",
+        "Memory used by the buffers of connections, both to clients and to other nodes",
         |handle, _| count(handle, |c| &c.connection_bytes),
     ),
 ];
@@ -290,14 +302,18 @@ pub(crate) fn render(process: &Process, user: Option<&User>) -> String {
     }
     let clients = Gauge::<u64, AtomicU64>::default();
     clients.set(process.clients.count() as u64);
-    registry.register("clients", "Connections open", clients);
+    registry.register(
+        "clients",
+        "Open client connections, including HTTP connections",
+        clients,
+    );
     let server = [
         ("version", env!("CARGO_PKG_VERSION")),
         ("io", process.io.name()),
     ];
     registry.register(
         "server",
-        "Information about this server",
+        "Always 1. The labels give Fulmar's version and the I/O backend in use",
         Info::new(server.to_vec()),
     );
     let mut text = String::new();
@@ -364,10 +380,10 @@ fn register_hot_keys(process: &Process, user: Option<&User>, registry: &mut Regi
     }
     registry.register(
         "hot_key_reads",
-        "Reads per second of a hot key; for a key outside database 0, the extra label db gives its database",
+        "Reads per second of a hot (very often used) key. For a key outside database 0, the extra label db gives its database",
         reads,
     );
-    registry.register("hot_key_writes", "Writes per second of a hot key", writes);
+    registry.register("hot_key_writes", "Writes per second of a hot (very often used) key. For a key outside database 0, the extra label db gives its database", writes);
 }
 
 fn count(handle: &CoreHandle, counter: fn(&Counters) -> &crate::stats::counters::Counter) -> u64 {

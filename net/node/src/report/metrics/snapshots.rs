@@ -23,17 +23,17 @@ pub(super) fn register(stats: &Persistence, registry: &mut Registry) {
     for (name, help, value) in [
         (
             "loading",
-            "Whether a snapshot is being loaded",
+            "1 while a snapshot is being loaded",
             f64::from(u8::from(stats.loading.is_some())),
         ),
         (
             "saving",
-            "Whether a snapshot is being written",
+            "1 while a snapshot is being written",
             f64::from(u8::from(stats.is_saving)),
         ),
         (
             "timestamp_seconds",
-            "Unix time at which the newest snapshot was last known to be up to date; without a snapshot, the time at which the server started",
+            "The latest Unix time at which the newest snapshot is known to have matched the data in memory. Without a snapshot, the time at which the server started",
             seconds(stats.saved_unix_ms),
         ),
         (
@@ -43,7 +43,7 @@ pub(super) fn register(stats: &Persistence, registry: &mut Registry) {
         ),
         (
             "size_bytes",
-            "Size of the last snapshot that was written",
+            "Size of the last snapshot that was written or loaded",
             stats.saved_bytes as f64,
         ),
     ] {
