@@ -37,7 +37,7 @@ pub(super) fn counters(disk: &DiskCounts, stats: &FlashStats) -> Figures<11> {
     [
         (
             "hits",
-            "Values on flash that commands have used",
+            "Times that a command used a value that was on flash",
             stats.hits,
         ),
         ("demotions", "Values that went to flash", stats.demoted),
