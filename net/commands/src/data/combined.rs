@@ -21,11 +21,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("incrmany", 3), Group::String, STORES.and(FAST), Repeat::Never, KEY, add_to_string)
         .syntax("key deltas")
         .ruled_like("incrby")
-        .docs("7.4.0", "O(deltas)", "Execute the combined increments of a hot counter"),
+        .docs("7.4.0", "O(deltas)", "Internal: apply several increments to a counter at once"),
     write(("hincrmany", 4), Group::Hash, STORES.and(FAST), Repeat::Never, KEY, add_to_hash)
         .syntax("key field deltas")
         .ruled_like("hincrby")
-        .docs("7.4.0", "O(deltas)", "Execute the combined increments of a hot field"),
+        .docs("7.4.0", "O(deltas)", "Internal: apply several increments to a hash field at once"),
 ];
 
 /// One client's command.

@@ -64,7 +64,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("cluster|dumppart", 4), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO", "access"])), crate::data::dump::range_step::part)
         .syntax("key cursor")
         .ruled_like("sync")
-        .docs(FULMAR, "O(1) for each part after the first", "Internal: dump a part of a large key for another node's SYNC"),
+        .docs(FULMAR, "O(1) for each part after the first", "Internal: dump a part of a large key, for fulmar export or another node's SYNC"),
     server(("cluster|myshardid", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::MyShardId)))
         .ruled_like("cluster|myid")
         .tips(&["nondeterministic_output"])
@@ -106,7 +106,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("5.0.0", "O(1)", "List the subcommands"),
     server(("cluster|adopt", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Adopt)))
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Turn the minority side of a partition, to which this node belongs, into a separate cluster"),
+        .docs(FULMAR, "O(1)", "Turn the minority that this node belongs to into a separate cluster"),
     server(("cluster|branch", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Branch)))
         .ruled_like("cluster|failover")
         .docs(FULMAR, "O(1)", "For 10 seconds, allow this node to start serving without a quorum, despite --minority refuse"),
@@ -140,7 +140,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |args| Ok(Command::Cluster(ClusterCommand::Rebalance { options: &args[2..] })))
         .syntax("[LIMIT count|CANCEL]")
         .ruled_like("cluster|failover")
-        .docs(FULMAR, "O(1)", "Start, slow down or cancel the rebalancing of ranges across nodes"),
+        .docs(FULMAR, "O(1)", "Start, slow down or pause the rebalancing of ranges across nodes"),
     server(("cluster|status", 2), Group::Cluster, CLUSTER_OPERATOR, |_| Ok(Command::Cluster(ClusterCommand::Status)))
         .with_all_shards()
         .ruled_like("cluster|replicas")
