@@ -82,7 +82,7 @@ enum Command {
     Top(top::Arguments),
     /// Estimate how many nodes a workload needs.
     Plan(plan::Arguments),
-    /// Check whether a server responds; exit with 0 if it does, or with 3 if it is unreachable or replies with an error.
+    /// Check whether a server responds; exit with 0 if it does, or with 3 if it is unreachable or replies with an error other than LOADING.
     Ping(ping::Arguments),
     /// Print a shell completion script.
     Completions {

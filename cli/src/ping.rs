@@ -15,7 +15,7 @@ pub(crate) struct Arguments {
     /// RESP address of the server [default: the address that fulmar serve would use with the same environment variables]
     #[arg(long, value_name = "HOST:PORT")]
     node: Option<String>,
-    /// Also fail while a cluster node is not ready for clients, as the HTTP check /-/readyz does
+    /// Also fail while the server is not ready for clients, for example while it loads its snapshot, as the HTTP check /-/readyz does
     #[arg(long)]
     ready: bool,
     /// Without --node, the password and TLS files default to the server's own

@@ -192,16 +192,17 @@ pub(crate) struct Settings {
     /// [default: up to half of the machine's memory or cgroup limit]
     #[arg(long, value_name = "SIZE", env = "FULMAR_MAX_MEMORY")]
     max_memory: Option<Size>,
-    /// Number of databases for SELECT, at most 31; a spread cluster has 1, and --layout whole has 16 [default: 16]
+    /// Number of databases for SELECT on a single server, at most 31. A cluster always has 1 in the layout spread, and 16 in
+    /// whole [default: 16]
     #[arg(long, value_name = "N", env = "FULMAR_DATABASES")]
     databases: Option<u8>,
-    /// Maximum size of a value [default: 64MiB]
+    /// Maximum size of a string, or of one element of a collection; at most 512MiB [default: 64MiB]
     #[arg(long, value_name = "SIZE", env = "FULMAR_MAX_VALUE_SIZE")]
     max_value_size: Option<Size>,
     /// Return free memory to the operating system after it has been unused for this long; 0 means never [default: 10]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_RETURN_MEMORY_AFTER")]
     return_memory_after: Option<u32>,
-    /// Disconnect a client once its unread replies reach this size; 0 selects the default
+    /// Disconnect a client once its unread replies and its waiting commands together exceed this size; 0 selects the default
     /// [default: a quarter of --max-memory]
     #[arg(long, value_name = "SIZE", env = "FULMAR_CLIENT_OUTPUT_BUFFER_LIMIT")]
     client_output_buffer_limit: Option<Size>,
@@ -237,7 +238,7 @@ pub(crate) struct Settings {
         value_delimiter = ','
     )]
     compression_exempt: Option<Vec<String>>,
-    /// Directory on an SSD; rarely used strings of 512 bytes or more go there instead of being evicted
+    /// Directory on an SSD; rarely used strings of 512 bytes to 1 MiB go there instead of being evicted. Needs --flash-size
     #[arg(long, value_name = "DIR", env = "FULMAR_FLASH_DIR")]
     #[arg(value_parser = OsStringValueParser::new().map(PathBuf::from))]
     #[serde(serialize_with = "file::path_text")]
@@ -253,15 +254,15 @@ pub(crate) struct Settings {
     #[arg(value_parser = OsStringValueParser::new().map(PathBuf::from))]
     #[serde(serialize_with = "file::path_text")]
     snapshot_dir: Option<PathBuf>,
-    /// Also write a snapshot this long after the last one, if anything has changed; 0 means never [default: 0]
+    /// Also write a snapshot this long after the last one, if anything has changed; 0 turns periodic snapshots off [default: 0]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_EVERY")]
     snapshot_every: Option<u32>,
-    /// After a crash, load a snapshot only if it is younger than this, since an old one brings back deleted keys; 0 means never
-    /// [default: 300, plus --snapshot-every, plus twice the time that saving takes; no limit for keys that may not be
-    /// evicted]
+    /// After a crash, load a snapshot only if it is younger than this, since an old one brings back deleted keys. With 0,
+    /// no snapshot is loaded after a crash
+    /// [default: 300, plus --snapshot-every, plus twice the time that saving takes; no limit for protected keys]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_MAX_AGE")]
     snapshot_max_age: Option<u32>,
-    /// Serve clients while the snapshot loads. Reading an evictable key that is not loaded yet is a miss; the most recently used keys load first
+    /// Serve clients while the snapshot loads; not for cluster nodes. Reading an evictable key that is not loaded yet is a miss; the most recently used keys load first
     #[arg(
         long,
         env = "FULMAR_SERVE_WHILE_LOADING",
@@ -316,13 +317,13 @@ pub(crate) struct Settings {
     )]
     #[serde(alias = "lua_time_limit")]
     busy_reply_threshold: Option<i64>,
-    /// End scripts that run this long; 0 means never [default: 30000]
+    /// End scripts that run this long, without undoing their writes; 0 means never [default: 30000]
     #[arg(long, value_name = "MS", env = "FULMAR_SCRIPT_TIME_LIMIT")]
     script_time_limit: Option<i64>,
     /// Number of keys tracked for client-side caching; 0 means no limit [default: 1000000]
     #[arg(long, value_name = "N", env = "FULMAR_TRACKING_TABLE_MAX_KEYS")]
     tracking_table_max_keys: Option<i64>,
-    /// Disconnect a subscriber whose unread messages exceed HARD bytes, or exceed SOFT bytes for SECONDS [default: "32mb 8mb 60"]
+    /// Disconnect a subscriber whose unread messages exceed HARD bytes, or exceed SOFT bytes for SECONDS. Give all three in one quoted argument [default: "32mb 8mb 60"]
     #[arg(
         long,
         value_name = "HARD SOFT SECONDS",
@@ -387,13 +388,15 @@ pub(crate) struct Settings {
     /// How keys are laid out over the nodes; set by the node that creates the cluster, and changed with `fulmar cluster layout` [default: spread]
     #[arg(long, value_name = "LAYOUT", env = "FULMAR_LAYOUT")]
     layout: Option<LayoutName>,
-    /// Address to advertise to clients and other nodes [default: the first --bind address]
+    /// Address to advertise to clients and other nodes; required if the first --bind address is a wildcard such as 0.0.0.0
+    /// [default: the first --bind address]
     #[arg(long, value_name = "HOST[:PORT]", env = "FULMAR_ANNOUNCE")]
     announce: Option<String>,
     /// Failure domain of this node, such as a rack; copies are spread across zones
     #[arg(long, value_name = "NAME", env = "FULMAR_ZONE")]
     zone: Option<String>,
-    /// How many keys this node holds relative to other nodes; if all weights are equal, keys are divided in proportion to the nodes' memory limits [default: 1]
+    /// How many keys this node holds relative to other nodes, in the layout spread. If all weights are equal, a node gets
+    /// fewer keys only if its memory limit is below three quarters of the largest node's [default: 1]
     #[arg(long, value_name = "N", env = "FULMAR_WEIGHT")]
     weight: Option<u16>,
     /// Hold no keys; only vote and forward commands. Meant for a small third node beside two data nodes; needs --join
@@ -415,11 +418,12 @@ pub(crate) struct Settings {
     /// [default: error]
     #[arg(long, value_name = "MODE", env = "FULMAR_UNANSWERED_WRITES")]
     unanswered_writes: Option<UnansweredWrites>,
-    /// Delay before lost copies are rebuilt on other nodes; the cluster waits longer for a node that is saving or loading a snapshot [default: 60]
+    /// In the layout spread, how long to wait for a missing node before its copies are rebuilt on other nodes. In whole, how
+    /// long to wait if no complete copy is left. The cluster waits longer for a node that is saving or loading a snapshot [default: 60]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_REBUILD_DELAY")]
     rebuild_delay: Option<u64>,
-    /// How long a stopping node waits for others to take over its keys; after that, it exits with code 4
-    /// [default: 20, counted from the drain's last progress]
+    /// Total time that a stopping node waits for others to take over its keys. It then stops anyway, with exit code 4 if
+    /// they lack some of its data [default: until the drain has made no progress for 20 seconds]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_DRAIN_TIMEOUT")]
     drain_timeout: Option<u32>,
     /// A node gives up its ranges when one of its cores is stuck for this long, even if a slow command is the cause [default: 60]
@@ -429,7 +433,8 @@ pub(crate) struct Settings {
     /// [default: 250]
     #[arg(long, value_name = "MS", env = "FULMAR_MAX_REPLICA_LAG_MS")]
     max_replica_lag_ms: Option<u32>,
-    /// Keep the cluster's format level from rising above N; with 2, nodes can still be downgraded to release 0.2 [default: 4]
+    /// Keep the cluster's format level from rising above N, so that you can still downgrade: release 0.3 needs level 3 or
+    /// lower, and release 0.2 level 2 or lower [default: 4]
     #[arg(long, value_name = "N", env = "FULMAR_FORMAT_LEVEL")]
     format_level: Option<u8>,
     /// File containing the secret shared by all nodes of the cluster

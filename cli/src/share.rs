@@ -38,13 +38,13 @@ pub(crate) struct Rule {
     /// Include all keys of this database; may be repeated
     #[arg(long, value_name = "INDEX")]
     db: Vec<OsString>,
-    /// Memory guaranteed to the share on each node, such as 30% or 512MiB
+    /// Memory guaranteed to the share on each node, such as 30% or 512MiB. Units are those of CONFIG SET: mb is binary, m decimal
     #[arg(long, value_name = "SIZE")]
     min: Option<OsString>,
-    /// Maximum memory that the share may use on each node
+    /// Maximum memory that the share may use on each node, written like --min. With --policy noeviction or a volatile policy, it defaults to --min
     #[arg(long, value_name = "SIZE")]
     max: Option<OsString>,
-    /// Eviction policy of the share, such as noeviction [default: the node's policy]
+    /// Eviction policy of the share, such as noeviction; auto is not allowed [default: the node's policy]
     #[arg(long)]
     policy: Option<OsString>,
     /// With 'replicas', delay replies for the share's keys until replicas have the writes, so that no failover can undo those writes

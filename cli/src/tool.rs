@@ -20,7 +20,7 @@ const INTERRUPTED: u8 = 130;
 /// The node to connect to.
 #[derive(Args)]
 pub(crate) struct Target {
-    /// RESP address of a node, or its redis:// or rediss:// URL. If you list several, they are tried in order, but drain and failover use only the first
+    /// RESP address of a node, or its redis:// or rediss:// URL. Several, separated by commas, are tried in order, but drain and failover use only the first
     #[arg(
         long,
         value_name = "HOST:PORT",

@@ -48,12 +48,12 @@ enum Command {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Pause writes and stop the whole cluster. Each node saves a snapshot; you can restart the nodes in any order
+    /// Pause writes and stop the whole cluster. Each node saves a snapshot, so all need --snapshot-dir. You can restart the nodes in any order
     Stop {
         #[command(flatten)]
         target: Target,
     },
-    /// Promote a node to primary of every range that it replicates
+    /// Promote a node to primary of every range that it replicates. In the layout spread, the cluster later evens out the primaries again
     Failover {
         #[command(flatten)]
         target: Target,
@@ -68,7 +68,7 @@ enum Command {
         /// Maximum number of ranges that each node receives at a time; with this flag, each core sends at most 32 MiB/s
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         limit: Option<u16>,
-        /// Start no new moves, but finish those in progress; run again without --cancel to resume
+        /// Finish the moves in progress, but start no new ones, not even to replace lost replicas; run again without --cancel to resume
         #[arg(long, conflicts_with = "limit")]
         cancel: bool,
         /// Send the request and return immediately
@@ -85,7 +85,7 @@ enum Command {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Turn the side of a partition that has permanently lost its quorum into a separate cluster
+    /// Make a new cluster of the surviving nodes, if they have no quorum and the other nodes are gone for good
     Adopt {
         #[command(flatten)]
         target: Target,

@@ -51,7 +51,7 @@ pub(crate) struct Export {
     /// Private key for the client certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "to_cert_file")]
     to_key_file: Option<PathBuf>,
-    /// Keep the --to server up to date until Ctrl-C or SIGTERM, then report whether it is safe to switch clients to that server. It must be empty at the start
+    /// Keep the --to server up to date until Ctrl-C or SIGTERM, then report whether it is safe to switch clients to that server. The --to server must be empty at the start
     #[arg(long, conflicts_with = "file")]
     follow: bool,
     /// Oldest server version that must be able to load the file

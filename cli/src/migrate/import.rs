@@ -50,7 +50,7 @@ pub(crate) struct Import {
     /// Private key for the client certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "from_cert_file")]
     from_key_file: Option<PathBuf>,
-    /// Keep applying the source's writes until Ctrl-C or SIGTERM
+    /// Keep applying the source's writes until Ctrl-C or SIGTERM; does not work with memcached
     #[arg(long, conflicts_with = "file")]
     follow: bool,
     /// Use SCAN and DUMP even if the source allows PSYNC, so that the source does not fork

@@ -84,7 +84,7 @@ pub(crate) struct Arguments {
     /// Assume that clients are not cluster-aware, so nodes forward their requests
     #[arg(long)]
     forwarded: bool,
-    /// Number of zones that the nodes span; with more than one, plan for the loss of a whole zone
+    /// Number of zones that the nodes span; with replicas and more than one zone, plan for the loss of a whole zone
     #[arg(long, value_name = "N", default_value_t = 1)]
     zones: u64,
 }

@@ -30,7 +30,7 @@ impl From<LayoutName> for Layout {
 pub(super) enum MinorityMode {
     /// Keep serving, and take over the ranges of unreachable nodes
     Serve,
-    /// Serve reads of local data, and refuse writes
+    /// Refuse writes, and serve reads only of keys whose primary is on this side of the partition
     Refuse,
 }
 
@@ -38,9 +38,9 @@ pub(super) enum MinorityMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum UnansweredWrites {
-    /// Tell the client that the outcome is unknown, so that nothing is executed twice
+    /// Tell the client that the outcome is unknown. A plain SET, MSET or SETRANGE is still resent, and may take effect twice
     Error,
-    /// Resend the write to the new primary, as a client library does after it has reconnected
+    /// Resend any write to the new primary, so it may take effect twice
     Repeat,
 }
 
@@ -77,7 +77,7 @@ pub(super) enum IoChoice {
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Compression {
-    /// Once memory is 80 % full
+    /// Compress once memory is 80 % full, or earlier on a small server
     Auto,
     /// Do not compress; values that are already compressed stay compressed
     Off,
