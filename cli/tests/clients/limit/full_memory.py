@@ -10,6 +10,7 @@ import tempfile
 from checks import check
 from cluster import Cluster
 from harness import require, wait_until
+from keeping.data import loaded
 from memory import used_memory
 from resp import Connection, ErrorReply, encode
 
@@ -82,20 +83,28 @@ def refused_whole_or_run_whole(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def renames_and_ttls_are_refused_whole(context):
-    """A transaction that needs no memory still runs."""
-    with context.serve(max_memory="16MiB", eviction="noeviction") as server, Connection(server.port) as link:
+    """A transaction that needs no memory still runs, and a restart loads all keys."""
+    def execute(*commands):
+        return pipeline(link, [("MULTI",), *commands, ("EXEC",)])[-1]
+
+    flags = {"max_memory": "16MiB", "eviction": "noeviction", "snapshot_dir": tempfile.mkdtemp()}
+    with context.serve(**flags) as server, loaded(server.port) as link:
         link.ok("SET", "timed", 1, "EX", 900)
-        count = fill_with_numbers(link)
+        link.ok("SADD", "jobs", 1, 2)
+        keys = range(fill_with_numbers(link) - 1_000, 30_000, -1)
         use_up_reserve(link)
+        require(execute(("SMOVE", "jobs", "done", 3), ("GETEX", "timed")) == [0, b"1"], "one that fits is refused")
         ends = collections.Counter()
-        for key, command in zip(range(count - 1_000, 30_000, -2), itertools.cycle(("EXPIRE", "RENAME"))):
-            growing = (command, key - 1, 900 if command == "EXPIRE" else f"{key:0900}")
-            reply = pipeline(link, [("MULTI",), ("PERSIST", key), growing, ("EXEC",)])[-1]
+        for key, command in zip(keys[:20_000], itertools.cycle(("EXPIRE", "RENAME"))):
+            reply = execute(("DEL", "missing"), (command, key, 900 if command == "EXPIRE" else f"{key:0900}"))
             require("EXECABORT" in str(reply) or "OOM" not in str(reply), f"it is torn: {reply}")
             ends[isinstance(reply, list)] += 1
         require(ends[False], "none was refused")
-        harmless = [("DEL", count - 1_000), ("EXPIRE", "timed", 800), ("RENAME", "missing", "other")]
-        require(pipeline(link, [("MULTI",), *harmless, ("EXEC",)])[-1][:2] == [1, 1], "one that needs no memory is refused")
+        harmless = [("DEL", "jobs"), ("EXPIRE", "timed", 800), ("RENAME", "missing", "other")]
+        require(execute(*harmless)[:2] == [1, 1], "one that needs no memory is refused")
+        count = link.ok("DBSIZE")
+    with context.serve(**flags) as server, loaded(server.port) as link:
+        require(link.ok("DBSIZE") == count, f"{link.ok('DBSIZE')} of {count} keys are loaded")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")

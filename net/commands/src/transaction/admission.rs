@@ -30,7 +30,7 @@ impl Transaction {
                 return true;
             };
             let kind = match writes.count() > 1 && self.grows_keys(shards, now) {
-                true => Writes::Freeing(0),
+                true => Writes::Growing,
                 false => Writes::Draining,
             };
             self.claim = budget.claim_in(self.written_shares(shards), kind, shards);

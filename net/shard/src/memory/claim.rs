@@ -90,7 +90,10 @@ impl Budget {
         if !self.make_room_in(shares, writes, 0, held) {
             return None;
         }
-        let used_max = self.reserve_bytes() / 4 * quarters;
+        let used_max = match writes {
+            Writes::Growing => self.reserve_bytes() - self.margin_bytes() / 2,
+            _ => self.reserve_bytes() / 4 * quarters,
+        };
         let least = -(used_max + self.passing_bytes()).cast_signed();
         self.make_room(least, usize::MAX, held).ok().map(|()| claim)
     }

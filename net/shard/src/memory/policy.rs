@@ -115,6 +115,8 @@ pub enum Writes {
     Storing(usize),
     /// They free memory before they store this many bytes, and get a quarter of the reserve.
     Freeing(usize),
+    /// They store nothing new, but may make keys longer. They begin while half of the margin is free, and get the rest to finish.
+    Growing,
     /// Redis allows them on a full server. They get the reserve but for its [margin](Budget::margin_bytes), and are never refused.
     Draining,
     /// They were admitted before: by a primary, before a restart, or together with others. They get all of the reserve, and are
@@ -131,6 +133,7 @@ impl Writes {
         match self {
             Self::Storing(bytes) => Some((bytes, 2)),
             Self::Freeing(bytes) => Some((bytes, 3)),
+            Self::Growing => Some((0, 3)),
             Self::Draining | Self::Admitted | Self::Moving(_) => None,
         }
     }
