@@ -72,11 +72,7 @@ impl Cache {
         if self.age_demand.searched_count > self.len() {
             self.fill_age_table(count_max, now);
         }
-        let (Idleness::For(ms), Some(handle)) = (&found, self.find(key)) else {
-            return found;
-        };
-        let earlier_ms = self.ms_before_demotion(handle, Recency::idle(*ms), now);
-        Idleness::For(ms + earlier_ms.unwrap_or(0))
+        found
     }
 
     fn search_mark(&self, key: &Key<'_>, count_max: usize, now: Moment) -> Idleness {

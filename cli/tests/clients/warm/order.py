@@ -195,20 +195,11 @@ def no_touch_inside_multi_covers_all_nodes(context):
 
 
 @check(timeout=60, **ONCE)
-def idle_times_hold_from_the_start_and_on_flash(context):
-    def write(prefix, count):
-        send_all(link, (("SET", f"{prefix}{number}", os.urandom(2_000)) for number in range(count)))
-
-    def idle_times():
-        return [link.ok("OBJECT", "IDLETIME", f"first{number}") for number in range(0, 200, 20)]
-
-    with flash_flags(max_memory="16MiB") as flags, context.serve(**flags) as server, loaded(server.port) as link:
-        write("first", 500)
-        require(max(idle_times()) < 60, f"just written: {idle_times()}")
-        for lap in range(20):
-            time.sleep(0.3)
-            write(f"{lap}:", 450)
-        require(min(idle_times()) >= 3, f"on flash: {idle_times()}")
+def the_first_keys_are_not_older_than_the_server(context):
+    with context.serve() as server, loaded(server.port) as link:
+        send_all(link, (("SET", number, os.urandom(2_000)) for number in range(500)))
+        seconds = [link.ok("OBJECT", "IDLETIME", number) for number in range(0, 200, 20)]
+        require(max(seconds) < 60, f"just written: {seconds}")
 
 
 @check(timeout=120, **ONCE)
