@@ -147,3 +147,12 @@ fn pages_that_cannot_be_written_are_one_line_and_an_exit_code() {
         assert_eq!(said.lines().count(), 1, "{said}");
     }
 }
+
+#[test]
+fn a_plan_names_all_flags_that_it_assumes() {
+    let words = "plan --data 1GB --rps 1000 --value-size 1kB --layout whole --replicas 2";
+    let output = run(&mut fulmar(&Vec::from_iter(words.split(' '))));
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("--layout whole --replicas 2\n"), "{text}");
+    assert!(!text.contains("leads only"), "{text}");
+}

@@ -158,12 +158,16 @@ fn write_report(load: &Load, plan: &Plan, out: &mut String) -> std::fmt::Result 
     )?;
     writeln!(
         out,
-        "a node     {} for items, of {} in all; start it with --shards {} --max-memory {}MiB{}",
+        "a node     {} for items, of {} in all; start it with --shards {} --max-memory {}MiB{}{}",
         gib(plan.node_data_bytes),
         gib(load.node_bytes as f64),
         load.node_cores,
         load.limit_bytes() >> 20,
-        if load.is_whole { " --layout whole" } else { "" }
+        if load.is_whole { " --layout whole" } else { "" },
+        match load.replicas {
+            1 => String::new(),
+            count => format!(" --replicas {count}"),
+        }
     )?;
     if load.has_flash() {
         writeln!(
@@ -209,7 +213,7 @@ fn write_report(load: &Load, plan: &Plan, out: &mut String) -> std::fmt::Result 
         megabits(one.membership_bits)
     })?;
     row("network, in all", &|one| percent(one.network_share))?;
-    if plan.whole.primaries.0 < RANGES_PER_CORE_MIN * load.node_cores {
+    if !load.is_whole && plan.whole.primaries.0 < RANGES_PER_CORE_MIN * load.node_cores {
         writeln!(
             out,
             "\nA node leads only {} ranges, too few to spread evenly over {} cores: each range is served by one\n\
