@@ -210,6 +210,8 @@ def chart_lint(context):
     }
     for values in ({}, everything):
         helm("lint", "--strict", CHART, values=values)
+    rendered = helm("template", CHART, values={"settings": {"shares": ["a DB 1", "b DB 2"]}})
+    require('"a DB 1;b DB 2"' in rendered, "a list of shares is not joined as FULMAR_SHARES takes it")
 
 
 # ---- the Compose file

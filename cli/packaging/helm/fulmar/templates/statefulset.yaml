@@ -143,7 +143,7 @@ spec:
               {{- if kindIs "float64" $value }}
               value: {{ int64 $value | quote }}
               {{- else }}
-              value: {{ join "," $value | quote }}
+              value: {{ join (ternary ";" "," (eq $key "shares")) $value | quote }}
               {{- end }}
             {{- end }}
           ports:
