@@ -56,7 +56,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "Many failovers: unless machines have failed, CPUs or the network are overloaded"}
       - alert: FulmarHandOversAborted
-        expr: increase(fulmar_cluster_aborted_hand_overs_total[30m]) > 2
+        expr: changes(fulmar_cluster_aborted_hand_overs_total[30m]) > 2
         labels: {severity: warning}
         annotations: {summary: "Lagging replicas delay the moves of {{ $labels.instance }}"}
       - alert: FulmarNotReady
