@@ -189,7 +189,11 @@ pub(super) fn table(status: &Status, seen_by: &str) -> String {
         let is_own = member.node == status.node;
         rows.push([
             format!("{}{}", member.node, if is_own { " *" } else { "" }),
-            member.address(),
+            if member.host.is_empty() {
+                "unknown".into()
+            } else {
+                member.address()
+            },
             if member.zone.is_empty() {
                 "-".into()
             } else {
