@@ -11,12 +11,14 @@ use crate::collection::{Collection, CollectionType, FieldDeadline, Packed, Packe
 use crate::error::StoreError;
 use crate::item::{Extensions, Layout, Meta, Segments};
 use crate::key::Key;
-use crate::limits::DEAD_CHUNKS_PER_STEP;
+use crate::limits::{DEAD_CHUNKS_PER_STEP, PACKED_BYTES_MAX};
 use crate::slab::{Bin, ClassId, Handle};
 use crate::time::{Expiry, Time};
 
 /// A packed collection keeps its chunk until it has shrunk by this fraction.
 const SLACK_DIVISOR: usize = 8;
+/// The most pages of a class that are filled with padded collections. More would waste what the padding saves.
+const PADDED_PAGES_MAX: usize = 8;
 /// A packed collection must fit one chunk whichever of these it gets later.
 const LONGEST_EXTENSIONS: u32 = Meta::TTL_FAR | Meta::VERSION;
 
@@ -212,13 +214,16 @@ impl Cache {
         deadline: Option<Time>,
     ) -> Result<(), StoreError> {
         let (kind, is_empty) = (self.view(&content).kind(), self.view(&content).is_empty());
-        match &content {
+        match &mut content {
             _ if is_empty => {
                 self.free_content(&content);
                 self.delete_found(key, self.find(key));
                 return Ok(());
             }
             Content::Packed(buffer) if Self::fits_one_chunk(key, buffer.view().0.len()) => {
+                if let Some(len) = self.padded_len(key, buffer.view().0.len(), deadline) {
+                    buffer.pad(len);
+                }
                 return self.store_packed(key, self.find(key), buffer, deadline);
             }
             _ => {}
@@ -234,6 +239,25 @@ impl Cache {
         });
         self.free_anchor(anchor);
         stored
+    }
+
+    /// Sets whether new packed collections of rare sizes are padded to a power of two, so that they share pages.
+    pub fn pad_collections(&mut self, pads: bool) {
+        self.pads_collections = pads;
+    }
+
+    fn padded_len(&self, key: &Key<'_>, len: usize, deadline: Option<Time>) -> Option<usize> {
+        if !self.pads_collections {
+            return None;
+        }
+        let flags = self.wheel.form(deadline).flag() | Meta::ENCODED;
+        let (layout, class) = Self::inline_layout(key, len, flags)?;
+        let padded = (layout.bytes().next_power_of_two() - layout.value_at()).min(PACKED_BYTES_MAX);
+        let shared = self.bin_for(key, Self::inline_layout(key, padded, flags)?.1);
+        let has_room = self.slab.free_chunks_count(shared) > 0
+            || self.slab.owned_count(shared) < PADDED_PAGES_MAX;
+        let is_rare = self.slab.owned_count(self.bin_for(key, class)) == 0;
+        (is_rare && has_room && padded > len && Self::fits_one_chunk(key, padded)).then_some(padded)
     }
 
     /// An item for a tree, without roots. It must be published before anything else is allocated.

@@ -117,6 +117,7 @@ pub struct Cache {
     /// The policy is [`Eviction::Auto`], and the configuration has the one that is chosen.
     is_choosing: bool,
     are_policies_suspended: bool,
+    pads_collections: bool,
     shares: Arc<Shares>,
     /// That by which each share evicts now.
     policies: Vec<Eviction>,
@@ -232,6 +233,7 @@ impl Cache {
                 .then(|| Ghost::new(config.memory_bytes_max)),
             is_choosing,
             are_policies_suspended: false,
+            pads_collections: false,
             shares: Arc::default(),
             policies: vec![config.eviction],
             ledgers: Vec::new(),

@@ -127,6 +127,21 @@ def a_cluster_says_that_replicas_do_not_fit(context):
 
 
 @check(timeout=60, **ONCE)
+def a_full_server_whose_lists_have_shrunk_restarts_whole(context):
+    flags = {"snapshot_dir": tempfile.mkdtemp(), "max_memory": "16MiB", "eviction": "noeviction", "shards": 2}
+    with context.serve(**flags) as server, loaded(server.port) as link:
+        send_all(link, [("RPUSH", f"list:{number}", *(f"{job:030}" for job in range(100))) for number in range(200)])
+        fill_with_numbers(link)
+        send_all(link, [("LPOP", f"list:{number}", number % 99 + 1) for number in range(200)])
+        count, lists = link.ok("DBSIZE"), [link.ok("LRANGE", f"list:{number}", 0, -1) for number in range(200)]
+    for _ in range(2):
+        with context.serve(**flags) as server, loaded(server.port) as link:
+            equal(link.ok("DBSIZE"), count, "keys")
+            for number, jobs in enumerate(lists):
+                require(link.ok("LRANGE", f"list:{number}", 0, -1) == jobs, f"list {number} differs")
+
+
+@check(timeout=60, **ONCE)
 def a_server_that_has_used_its_reserve_restarts_whole(context):
     flags = {"snapshot_dir": tempfile.mkdtemp(), "max_memory": "16MiB", "eviction": "noeviction"}
     with context.serve(**flags) as server, loaded(server.port) as link:

@@ -1,10 +1,12 @@
 //! Decides what is loaded when a snapshot is larger than the memory.
 //!
-//! Items come in their order of use, so the engines evict the oldest by themselves. That fails in two cases, which show
+//! Items come in their order of use, so the engines evict the oldest by themselves. That fails in three cases, which show
 //! only while loading, so it then starts over:
 //!
 //! 1. A value evicts all others, and still doesn't fit. The next pass skips it.
-//! 2. The protected items alone don't fit. The next pass takes only them, and evicts the oldest. In a cluster a
+//! 2. Protected collections take a page for each of their sizes, whereas a full server had left them in their old chunks. The
+//!    next pass pads them.
+//! 3. The protected items alone don't fit. The next pass takes only them, and evicts the oldest. In a cluster a
 //!    copy of a range must have all of them, so the next pass takes only the primaries, and gives up whole ranges.
 
 use fulmar_cluster::{Range, RangeSet};
@@ -32,6 +34,8 @@ pub enum Pass {
     Protected,
     /// The ranges of which the node was the primary.
     Primaries,
+    /// All, with collections of rare sizes padded.
+    Padded,
     /// All but the values that have proved too large.
     All,
 }
@@ -49,6 +53,9 @@ pub(crate) struct Fit {
     oversized: Vec<Name>,
     takes_only_protected: bool,
     takes_only_primaries: bool,
+    has_collections: bool,
+    /// Padding has been tried, or it is too late for that.
+    has_padded: bool,
     wanted: Option<Pass>,
     /// The engine's count at the last failure. If it is the same at the next, that has another cause.
     out_of_memory: u64,
@@ -70,6 +77,7 @@ impl Fit {
 
     /// Gives the engine its policies back.
     pub(super) fn end_pass(&mut self, cache: &mut Cache) {
+        cache.pad_collections(false);
         if std::mem::take(&mut self.takes_only_protected) {
             self.dropped_count += cache.stats().evicted;
             cache.suspend_policies(false);
@@ -93,6 +101,7 @@ impl Shard {
                 true,
             ),
         };
+        fit.has_collections |= record.kind == Kind::Collection;
         fit.dropped_count += u64::from(skips && lacks_room && record.kind.is_whole());
         skips
     }
@@ -151,6 +160,9 @@ impl Shard {
         }
         match (may_drop, large) {
             (true, Some(name)) => fit.add_oversized(name),
+            (false, _) if fit.has_collections && !fit.has_padded => {
+                fit.wanted = fit.wanted.max(Some(Pass::Padded));
+            }
             (false, _) if self.replica.is_none() => {
                 fit.wanted = fit.wanted.max(Some(Pass::Protected));
             }
@@ -192,8 +204,10 @@ impl Shard {
             passes_count: self.fit.passes_count + 1,
             oversized: std::mem::take(&mut self.fit.oversized),
             takes_only_primaries: pass == Pass::Primaries,
+            has_padded: self.fit.has_padded || pass != Pass::All,
             ..Fit::default()
         };
+        self.cache.pad_collections(pass == Pass::Padded);
         self.begin_loading(summary);
         if let (Pass::Primaries, Some(replica)) = (pass, &mut self.replica) {
             replica

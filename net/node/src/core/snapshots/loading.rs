@@ -221,13 +221,16 @@ impl Reader {
         let Some(pass) = wanted.filter(|_| lock(&load.damage).is_none()) else {
             return self.finish(tokens, dispatcher);
         };
-        if pass != Pass::All && self.stop_for_fewer_shards(process) {
+        if pass < Pass::Padded && self.stop_for_fewer_shards(process) {
             return;
         }
         match pass {
             Pass::All => {
                 tracing::warn!("a value is too large for --max-memory; starting over without it");
             }
+            Pass::Padded => tracing::info!(
+                "the keys don't fit --max-memory; starting over to pack them tighter"
+            ),
             Pass::Primaries => tracing::warn!(
                 "the keys that may not be evicted don't fit --max-memory; starting over without the replicas"
             ),
