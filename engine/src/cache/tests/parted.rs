@@ -179,8 +179,8 @@ fn mixed_ttls_favour_no_size() {
     let mut cache = cache(32 * MIB, Eviction::VolatileTtl);
     let (lengths, mut lasting) = ([100, 700, 3_000], [const { Vec::new() }; 3]);
     for number in 0..130_000_u64 {
-        let random = HASHER.hash(&number.to_le_bytes()) as usize;
-        let (size, ms) = (random % 3, [600_000, 3_600_000, 86_400_000][random / 3 % 3]);
+        let random = (HASHER.hash(&number.to_le_bytes()) % 9) as usize;
+        let (size, ms) = (random % 3, [600_000, 3_600_000, 86_400_000][random / 3]);
         let name = format!("{number:06}");
         set(
             &mut cache,
