@@ -11,14 +11,14 @@ use crate::collection::{Collection, CollectionType, FieldDeadline, Packed, Packe
 use crate::error::StoreError;
 use crate::item::{Extensions, Layout, Meta, Segments};
 use crate::key::Key;
-use crate::limits::{DEAD_CHUNKS_PER_STEP, PACKED_BYTES_MAX};
+use crate::limits::{DEAD_CHUNKS_PER_STEP, PACKED_BYTES_MAX, PAGE_BYTES};
 use crate::slab::{Bin, ClassId, Handle};
 use crate::time::{Expiry, Time};
 
 /// A packed collection keeps its chunk until it has shrunk by this fraction.
 const SLACK_DIVISOR: usize = 8;
-/// The most pages of a class that are filled with padded collections. More would waste what the padding saves.
-const PADDED_PAGES_MAX: usize = 8;
+/// A class whose padded collections have taken so much is worth a page of its own.
+const PADDED_BYTES_MAX: usize = PAGE_BYTES / 2;
 /// A packed collection must fit one chunk whichever of these it gets later.
 const LONGEST_EXTENSIONS: u32 = Meta::TTL_FAR | Meta::VERSION;
 
@@ -243,21 +243,21 @@ impl Cache {
 
     /// Sets whether new packed collections of rare sizes are padded to a power of two, so that they share pages.
     pub fn pad_collections(&mut self, pads: bool) {
-        self.pads_collections = pads;
+        self.padded_bytes = Vec::from_iter(ClassId::all().filter(|_| pads).map(|_| 0));
     }
 
-    fn padded_len(&self, key: &Key<'_>, len: usize, deadline: Option<Time>) -> Option<usize> {
-        if !self.pads_collections {
-            return None;
-        }
+    /// The length to which a new packed collection is to be padded, if any. Counts it.
+    fn padded_len(&mut self, key: &Key<'_>, len: usize, deadline: Option<Time>) -> Option<usize> {
         let flags = self.wheel.form(deadline).flag() | Meta::ENCODED;
         let (layout, class) = Self::inline_layout(key, len, flags)?;
-        let padded = (layout.bytes().next_power_of_two() - layout.value_at()).min(PACKED_BYTES_MAX);
-        let shared = self.bin_for(key, Self::inline_layout(key, padded, flags)?.1);
-        let has_room = self.slab.free_chunks_count(shared) > 0
-            || self.slab.owned_count(shared) < PADDED_PAGES_MAX;
-        let is_rare = self.slab.owned_count(self.bin_for(key, class)) == 0;
-        (is_rare && has_room && padded > len && Self::fits_one_chunk(key, padded)).then_some(padded)
+        let is_rare = *self.padded_bytes.get(class.index())? < PADDED_BYTES_MAX
+            && self.slab.owned_count(self.bin_for(key, class)) == 0;
+        let chunk_bytes = layout.bytes().next_power_of_two();
+        let padded = (chunk_bytes - layout.value_at()).min(PACKED_BYTES_MAX);
+        (is_rare && padded > len && Self::fits_one_chunk(key, padded)).then(|| {
+            self.padded_bytes[class.index()] += chunk_bytes;
+            padded
+        })
     }
 
     /// An item for a tree, without roots. It must be published before anything else is allocated.

@@ -117,7 +117,8 @@ pub struct Cache {
     /// The policy is [`Eviction::Auto`], and the configuration has the one that is chosen.
     is_choosing: bool,
     are_policies_suspended: bool,
-    pads_collections: bool,
+    /// While collections are padded: by class, the bytes that its collections have taken in larger chunks.
+    padded_bytes: Vec<usize>,
     shares: Arc<Shares>,
     /// That by which each share evicts now.
     policies: Vec<Eviction>,
@@ -233,7 +234,7 @@ impl Cache {
                 .then(|| Ghost::new(config.memory_bytes_max)),
             is_choosing,
             are_policies_suspended: false,
-            pads_collections: false,
+            padded_bytes: Vec::new(),
             shares: Arc::default(),
             policies: vec![config.eviction],
             ledgers: Vec::new(),

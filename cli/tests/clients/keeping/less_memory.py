@@ -131,6 +131,7 @@ def a_full_server_whose_lists_have_shrunk_restarts_whole(context):
     flags = {"snapshot_dir": tempfile.mkdtemp(), "max_memory": "16MiB", "eviction": "noeviction", "shards": 2}
     with context.serve(**flags) as server, loaded(server.port) as link:
         send_all(link, [("RPUSH", f"list:{number}", *(f"{job:030}" for job in range(100))) for number in range(200)])
+        send_all(link, [("RPUSH", f"common:{number}", *["x" * 50] * (22 << number % 2)) for number in range(1_400)])
         fill_with_numbers(link)
         send_all(link, [("LPOP", f"list:{number}", number % 99 + 1) for number in range(200)])
         count, lists = link.ok("DBSIZE"), [link.ok("LRANGE", f"list:{number}", 0, -1) for number in range(200)]
