@@ -12,7 +12,6 @@ from keeping.nodes import start_with_snapshots
 from keeping.snapshots import ONCE, crashing
 from limit.full_memory import fill_with_numbers, use_up_reserve
 from redis_py import equal
-from resp import Connection
 
 COUNT = 80_000
 
@@ -166,7 +165,7 @@ def values_that_are_left_out_are_reported(context):
         require("20 items did not fit" in server.log_tail(), server.log_tail())
     folder = saved(context, [("SET", "long", "x" * 2_000_000), *strings(range(COUNT))])
     with crashing(context, snapshot_dir=folder, max_memory="256MiB", max_value_size="1MiB", serve_while_loading=True) as server:
-        with Connection(server.port) as link:
+        with loaded(server.port) as link:
             link.ok("MSET", "new", 1, "newer", 2)
         wait_until(lambda: "1 items did not fit" in server.log_tail(), 20, "the error in the log")
 
