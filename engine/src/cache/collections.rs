@@ -248,9 +248,12 @@ impl Cache {
 
     /// The length to which a new packed collection is to be padded, if any. Counts it.
     fn padded_len(&mut self, key: &Key<'_>, len: usize, deadline: Option<Time>) -> Option<usize> {
+        if self.padded_bytes.is_empty() {
+            return None;
+        }
         let flags = self.wheel.form(deadline).flag() | Meta::ENCODED;
         let (layout, class) = Self::inline_layout(key, len, flags)?;
-        let is_rare = *self.padded_bytes.get(class.index())? < PADDED_BYTES_MAX
+        let is_rare = self.padded_bytes[class.index()] < PADDED_BYTES_MAX
             && self.slab.owned_count(self.bin_for(key, class)) == 0;
         let chunk_bytes = layout.bytes().next_power_of_two();
         let padded = (chunk_bytes - layout.value_at()).min(PACKED_BYTES_MAX);

@@ -58,6 +58,12 @@ impl Cache {
         Some(chunk_bytes(handle) + tree_bytes + segments.map(chunk_bytes).sum::<usize>())
     }
 
+    /// The bytes of the chunk that has a key's header, and its value if that is short; `None` if there is no live item. O(1).
+    pub fn chunk_bytes(&self, key: &Key<'_>, now: Time) -> Option<usize> {
+        let handle = self.peek_handle(key, now)?;
+        Some(self.slab.class_of(handle).chunk_bytes())
+    }
+
     /// Makes a key's item the most recently used; false if there is no live one. O(1).
     pub fn touch(&mut self, key: &Key<'_>, now: Time) -> bool {
         let Some(handle) = self.find_live(key, now) else {

@@ -142,6 +142,27 @@ def a_full_server_whose_lists_have_shrunk_restarts_whole(context):
 
 
 @check(timeout=60, **ONCE)
+def a_restart_exceeds_the_limit_rather_than_lose_keys(context):
+    """Each of many sizes has just enough lists for a page of its own, so padding does not help."""
+    flags = {"snapshot_dir": tempfile.mkdtemp(), "max_memory": "16MiB", "eviction": "noeviction", "shards": 2}
+    lists = [f"list:{number:04}" for number in range(900)]
+    with context.serve(**flags) as server, loaded(server.port) as link:
+        send_all(link, [("RPUSH", name, *["x" * 30] * 120) for name in lists])
+        fill_with_numbers(link)
+        use_up_reserve(link)
+        send_all(link, [("LPOP", name, number % 60 + 1) for number, name in enumerate(lists)])
+        count = link.ok("DBSIZE")
+    for _ in range(2):
+        with context.serve(**flags) as server, loaded(server.port) as link:
+            equal(link.ok("DBSIZE"), count, "keys")
+            require("take more than --max-memory" in server.log_tail(), server.log_tail())
+            require("OOM" in str(link.call("SET", "more", "x")), "a write is accepted")
+    with context.serve(**flags) as server, loaded(server.port) as link:
+        link.ok("DEL", *lists)
+        wait_until(lambda: link.call("SET", "more", "x") == b"OK", 10, "writes work again")
+
+
+@check(timeout=60, **ONCE)
 def a_server_that_has_used_its_reserve_restarts_whole(context):
     flags = {"snapshot_dir": tempfile.mkdtemp(), "max_memory": "16MiB", "eviction": "noeviction"}
     with context.serve(**flags) as server, loaded(server.port) as link:

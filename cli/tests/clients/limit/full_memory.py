@@ -108,6 +108,19 @@ def renames_and_ttls_are_refused_whole(context):
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_transaction_that_makes_many_sizes_is_not_torn(context):
+    """Each new size takes a page. Many keys of one size need few."""
+    with context.serve(max_memory="16MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        fill_with_numbers(link)
+        renames = [("RENAME", key, str(key).rjust(40 * key, "x")) for key in range(1, 100)]
+        for commands in (renames, [("SET", 0, "x"), *renames], [("SELECT", 0), *renames]):
+            reply = pipeline(link, [("MULTI",), *commands, ("EXEC",)])[-1]
+            require("EXECABORT" in str(reply), f"it has begun: {str(reply)[-200:]}")
+        reply = pipeline(link, [("MULTI",), *(("EXPIRE", key, 900) for key in range(2_000)), ("EXEC",)])[-1]
+        require(reply == [1] * 2_000, f"keys of one size get no TTL: {str(reply)[-200:]}")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def a_script_alone_in_a_transaction_leaves_half_of_the_reserve(context):
     with context.serve(max_memory="16MiB", eviction="noeviction") as server, Connection(server.port) as link:
         fill(link, 20 << 20)

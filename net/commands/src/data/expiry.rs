@@ -16,19 +16,19 @@ const CHANGED: Keys = Keys::first(&["RW", "update"]);
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
-    write(("expire", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
+    write(("expire", -3), Group::Generic, SETS_TTL, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Seconds, Clock::FromNow))
         .syntax("key seconds [NX|XX|GT|LT]")
         .docs("1.0.0", "O(1)", "Give a key a TTL in seconds"),
-    write(("pexpire", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
+    write(("pexpire", -3), Group::Generic, SETS_TTL, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Milliseconds, Clock::FromNow))
         .syntax("key milliseconds [NX|XX|GT|LT]")
         .docs("2.6.0", "O(1)", "Give a key a TTL in milliseconds"),
-    write(("expireat", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
+    write(("expireat", -3), Group::Generic, SETS_TTL, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Seconds, Clock::Unix))
         .syntax("key unix-seconds [NX|XX|GT|LT]")
         .docs("1.2.0", "O(1)", "Make a key expire at a Unix time in seconds"),
-    write(("pexpireat", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
+    write(("pexpireat", -3), Group::Generic, SETS_TTL, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Milliseconds, Clock::Unix))
         .syntax("key unix-milliseconds [NX|XX|GT|LT]")
         .docs("2.6.0", "O(1)", "Make a key expire at a Unix time in milliseconds"),
@@ -46,7 +46,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("pexpiretime", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Milliseconds, Clock::Unix))
         .syntax("key")
         .docs("7.0.0", "O(1)", "Tell when a key expires, as a Unix time in milliseconds"),
-    write(("persist", 2), Group::Generic, FAST, Repeat::Never, CHANGED, persist)
+    write(("persist", 2), Group::Generic, GROWS_FAST, Repeat::Never, CHANGED, persist)
         .syntax("key")
         .reads_strings(|_| true)
         .docs("2.2.0", "O(1)", "Clear a key's TTL, so that the key never expires"),

@@ -35,12 +35,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("type", 2), Group::Generic, FAST, Keys::first(&["RO"]), type_of)
         .syntax("key")
         .docs("1.0.0", "O(1)", "Name a key's type"),
-    write(("rename", 3), Group::Generic, SLOW, Repeat::Never, Keys::Together(&[RENAMED, REPLACED]), rename)
+    write(("rename", 3), Group::Generic, GROWS, Repeat::Never, Keys::Together(&[RENAMED, REPLACED]), rename)
         .syntax("key destination")
         .may_take_steps()
         .reads_strings(|_| true)
         .docs("1.0.0", "O(size) at most", "Rename a key, overwriting the destination"),
-    write(("renamenx", 3), Group::Generic, FAST, Repeat::Never,
+    write(("renamenx", 3), Group::Generic, GROWS_FAST, Repeat::Never,
         Keys::Together(&[RENAMED, KeySpec::at(2, &["OW", "insert"])]), rename_nx)
         .syntax("key destination")
         .may_take_steps()
@@ -52,7 +52,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .may_take_steps()
         .reads_strings(|_| true)
         .docs("6.2.0", "O(size)", "Store a key's value and TTL under a second name"),
-    write(("move", 3), Group::Generic, FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), move_key)
+    write(("move", 3), Group::Generic, GROWS_FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), move_key)
         .syntax("key database")
         .reads_strings(|_| true)
         .docs("1.0.0", "O(bytes) for a string, otherwise O(1)", "Move a key to another database, unless the key exists there"),

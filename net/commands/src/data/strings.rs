@@ -39,7 +39,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key")
         .ruled_like("get")
         .docs("8.4.0", "O(bytes)", "Get the XXH3 digest of a key's value"),
-    write(("getex", -2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), get_ex)
+    write(("getex", -2), Group::String, GROWS_FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), get_ex)
         .syntax("key [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|PERSIST]")
         .replies_with_data()
         .docs("6.2.0", "O(1)", "Read a string and change its TTL"),

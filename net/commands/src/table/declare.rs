@@ -18,6 +18,10 @@ pub(crate) const FAST: Flags = Flags::FAST;
 /// It may need memory.
 pub(crate) const STORES: Flags = Flags::DENY_OOM;
 pub(crate) const PUSHES: Flags = STORES.and(FAST).and(Flags::PUSH);
+/// It runs on a full server, although a key may become longer. Consumers of streams take what fits instead.
+pub(crate) const GROWS: Flags = Flags::GROWS_KEY;
+pub(crate) const GROWS_FAST: Flags = GROWS.and(FAST);
+pub(crate) const SETS_TTL: Flags = GROWS_FAST.and(Flags::SETS_TTL);
 pub(crate) const ALWAYS: Flags = Flags::LOADING.and(Flags::STALE);
 pub(crate) const ALWAYS_FAST: Flags = ALWAYS.and(FAST);
 pub(crate) const SESSION: Flags = ALWAYS.and(Flags::NO_SCRIPT);

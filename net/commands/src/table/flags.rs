@@ -41,6 +41,10 @@ impl Flags {
     pub const BLOCKING: Self = Self(1 << 15);
     /// It may give a job to a worker. Redis has no such flag.
     pub const PUSH: Self = Self(1 << 16);
+    /// It stores nothing new, but may need a new place for a key or a field. Redis has no such flag.
+    pub const GROWS_KEY: Self = Self(1 << 17);
+    /// It only gives its key a TTL. Redis has no such flag.
+    pub const SETS_TTL: Self = Self(1 << 18);
 
     /// Each flag with Redis's name for it, in Redis's order.
     const NAMES: [(Self, &'static str); 16] = [

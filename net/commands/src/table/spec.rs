@@ -174,29 +174,6 @@ impl CommandSpec {
         self.flags.contains(Flags::WRITE) && !self.flags.contains(Flags::DENY_OOM)
     }
 
-    /// Whether it is one of those, but may need a new place for a key or a field. Consumers of streams take what fits instead.
-    pub fn may_grow_key(&self) -> bool {
-        const OTHERS: [&str; 11] = [
-            "rename",
-            "renamenx",
-            "move",
-            "smove",
-            "persist",
-            "getex",
-            "hgetex",
-            "hexpire",
-            "hpexpire",
-            "hexpireat",
-            "hpexpireat",
-        ];
-        self.sets_ttl() || OTHERS.contains(&self.name)
-    }
-
-    /// Whether it only gives its key a TTL.
-    pub fn sets_ttl(&self) -> bool {
-        matches!(self.name, "expire" | "pexpire" | "expireat" | "pexpireat")
-    }
-
     /// Whether it takes an element from one list to another, as the workers of queues do.
     pub fn moves_element(&self) -> bool {
         matches!(self.name, "lmove" | "blmove" | "rpoplpush" | "brpoplpush")

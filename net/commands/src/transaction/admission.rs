@@ -1,18 +1,21 @@
 //! Decides before its first write whether a transaction fits in a full memory.
 
 use fulmar_engine::ShareSet;
-use fulmar_shard::{Keyspace, Now, ShardSet, Writes};
+use fulmar_shard::{Claim, Keyspace, Now, ShardSet, Writes};
 
 use super::Transaction;
 use crate::table::{CommandId, Flags, Scope};
+
+/// The most that a TTL adds to an item.
+const TTL_BYTES: usize = 16;
 
 impl Transaction {
     /// False if memory might run out between its writes. One that only deletes always runs, and a script alone has its own
     /// rule.
     pub(super) fn claim_memory(&mut self, shards: &mut dyn ShardSet, now: Now) -> bool {
-        if !shards.budget().is_some_and(|budget| budget.needs_claims()) {
+        let Some(budget) = shards.budget().filter(|one| one.needs_claims()).cloned() else {
             return true;
-        }
+        };
         let writes = self
             .queue
             .commands
@@ -23,40 +26,67 @@ impl Transaction {
         if writes.clone().map(|spec| spec.scope).eq([Scope::Script]) {
             return true;
         }
-        if !(writes.clone())
-            .any(|spec| spec.flags.contains(Flags::DENY_OOM) || spec.scope == Scope::Script)
-        {
-            let Some(budget) = shards.budget().filter(|budget| budget.is_full()).cloned() else {
-                return true;
-            };
-            let kind = match writes.count() > 1 && self.grows_keys(shards, now) {
-                true => Writes::Growing,
-                false => Writes::Draining,
-            };
-            self.claim = budget.claim_in(self.written_shares(shards), kind, shards);
-            return self.claim.is_some();
+        let stores = (writes.clone())
+            .any(|spec| spec.flags.contains(Flags::DENY_OOM) || spec.scope == Scope::Script);
+        let growing = writes
+            .clone()
+            .filter(|spec| spec.flags.contains(Flags::GROWS_KEY));
+        let is_draining = !stores && budget.is_full();
+        // Otherwise the one page of a single such command is sure to be free.
+        let may_tear = growing.count() > usize::from(!is_draining) && writes.count() > 1;
+        let growth_bytes = match may_tear {
+            true => budget.bytes_to_grow(self.growing_keys(shards, now)),
+            false => 0,
+        };
+        if !stores && !is_draining && growth_bytes == 0 {
+            return true;
         }
-        let lengths = self
-            .queue
-            .ends
-            .iter()
-            .scan(0, |start, &end| Some(end - std::mem::replace(start, end)));
         let shares = self.written_shares(shards);
-        self.claim = Keyspace::new(shards, now).claim(shares, lengths).ok();
+        let kind = match (stores, growth_bytes) {
+            (true, _) if !budget.may_refuse(shares) => None,
+            (true, _) => Some(Writes::Storing(
+                budget.bytes_to_store(self.argument_lengths()) + growth_bytes,
+            )),
+            (false, 0) => Some(Writes::Draining),
+            (false, _) => Some(Writes::Growing(growth_bytes)),
+        };
+        self.claim = kind.map_or(Some(Claim::default()), |kind| {
+            budget.claim_in(shares, kind, shards)
+        });
         self.claim.is_some() && self.chains.iter().all(Option::is_some)
     }
 
-    /// Whether a command may need memory for a key that exists, such as for its first TTL.
-    fn grows_keys(&self, shards: &mut dyn ShardSet, now: Now) -> bool {
-        let (mut keys, mut has_selected) = (Keyspace::new(shards, now), false);
-        self.commands().any(|(spec, args)| {
+    fn argument_lengths(&self) -> impl Iterator<Item = usize> {
+        (self.queue.ends.iter()).scan(0, |start, &end| Some(end - std::mem::replace(start, end)))
+    }
+
+    /// For each command that may make a key longer: the bytes of the key's chunk, and about the most that it gains.
+    fn growing_keys(&self, shards: &mut dyn ShardSet, now: Now) -> Vec<(usize, usize)> {
+        let (mut keys, mut growing) = (Keyspace::new(shards, now), Vec::new());
+        let mut has_selected = false;
+        for (spec, args) in self.commands() {
             has_selected |= spec.id == CommandId::SELECT;
-            let mut grows = || {
-                let ms_left = keys.entry(args[1]).ms_left();
-                ms_left.is_some_and(|ms| ms.is_none() || !spec.sets_ttl())
-            };
-            spec.may_grow_key() && (has_selected || grows())
-        })
+            if !spec.flags.contains(Flags::GROWS_KEY) {
+                continue;
+            }
+            let gain = TTL_BYTES + args[2..].iter().map(|arg| arg.len()).sum::<usize>();
+            // A size of its own stands for one that is not known.
+            let unknown = (growing.len(), gain);
+            if has_selected {
+                growing.push(unknown);
+                continue;
+            }
+            let entry = keys.entry(args[1]);
+            let has_ttl = || entry.ms_left().flatten().is_some();
+            match entry.chunk_bytes() {
+                Some(_) if spec.flags.contains(Flags::SETS_TTL) && has_ttl() => {}
+                Some(bytes) => growing.push((bytes, gain)),
+                // An earlier command may have given a key this name.
+                None if !growing.is_empty() => growing.push(unknown),
+                None => {}
+            }
+        }
+        growing
     }
 
     fn written_shares(&self, shards: &mut dyn ShardSet) -> ShareSet {

@@ -51,6 +51,8 @@ const RESERVE_BYTES: (usize, usize) = (2 << 20, 64 << 20);
 /// This fraction of it is kept from [`Writes::Draining`], and at least what SWAPDB can take without asking.
 const MARGIN_DIVISOR: usize = 8;
 const MARGIN_BYTES_MIN: usize = 2 * PAGE_BYTES;
+/// A restart may exceed the limit by so much rather than lose protected keys. It covers one more page for each size of items.
+const RESTART_EXCESS_BYTES_PER_SHARD: usize = 8 << 20;
 /// The reserve of a share is this fraction of its maximum, within the same bounds.
 const SHARE_RESERVE_DIVISOR: usize = 16;
 /// With less free memory, a connection's next commands may use it up.
@@ -115,15 +117,16 @@ pub enum Writes {
     Storing(usize),
     /// They free memory before they store this many bytes, and get a quarter of the reserve.
     Freeing(usize),
-    /// They store nothing new, but may make keys longer. They begin while half of the margin is free, and get the rest to finish.
-    Growing,
+    /// They store nothing new, but may need this many bytes for keys that become longer. They begin while that much of the reserve
+    /// is free, and at least half of its margin.
+    Growing(usize),
     /// Redis allows them on a full server. They get the reserve but for its [margin](Budget::margin_bytes), and are never refused.
     Draining,
     /// They were admitted before: by a primary, before a restart, or together with others. They get all of the reserve, and are
     /// never refused.
     Admitted,
-    /// They move a value, whose old place is freed at once. They get the whole pages among this many bytes beyond the limit, and
-    /// are never refused.
+    /// They move a value, whose old place is freed at once, or they bring back what a restart must not lose. They get
+    /// the whole pages among this many bytes beyond the limit, and are never refused.
     Moving(usize),
 }
 
@@ -132,8 +135,7 @@ impl Writes {
     pub(super) fn needs(self) -> Option<(usize, usize)> {
         match self {
             Self::Storing(bytes) => Some((bytes, 2)),
-            Self::Freeing(bytes) => Some((bytes, 3)),
-            Self::Growing => Some((0, 3)),
+            Self::Freeing(bytes) | Self::Growing(bytes) => Some((bytes, 3)),
             Self::Draining | Self::Admitted | Self::Moving(_) => None,
         }
     }

@@ -207,7 +207,7 @@ impl Budget {
         self.division.lacking(shares, bytes).all(|share| {
             let limits = &self.shares()[share];
             let start = match writes {
-                Writes::Freeing(_) | Writes::Growing => self.division.usage.reserve_start(share),
+                Writes::Freeing(_) | Writes::Growing(_) => self.division.usage.reserve_start(share),
                 _ => limits.bytes_max,
             };
             let used_max = start.saturating_add(limits.reserve_bytes / 4 * quarters);

@@ -4,8 +4,8 @@
 //! only while loading, so it then starts over:
 //!
 //! 1. A value evicts all others, and still doesn't fit. The next pass skips it.
-//! 2. Protected collections take a page for each of their sizes, whereas a full server had left them in their old chunks. The
-//!    next pass pads them.
+//! 2. The protected items did fit before the restart, but now take more pages: a full server had left shrunken collections in
+//!    their old chunks. The next pass pads those, and exceeds the limit a little if that is not enough.
 //! 3. The protected items alone don't fit. The next pass takes only them, and evicts the oldest. In a cluster a
 //!    copy of a range must have all of them, so the next pass takes only the primaries, and gives up whole ranges.
 
@@ -16,7 +16,7 @@ use super::load::{Name, Placed, is_name_of};
 use super::record::{Kind, Record};
 use super::summary::Summary;
 use crate::memory::limit_of;
-use crate::{Budget, Labels, Shard, Shortage};
+use crate::{Budget, Labels, Shard, Shortage, Writes};
 
 /// Only a value with this share of the memory limit is taken for the cause of a shortage.
 const LARGE_DIVISOR: usize = 16;
@@ -34,8 +34,8 @@ pub enum Pass {
     Protected,
     /// The ranges of which the node was the primary.
     Primaries,
-    /// All, with collections of rare sizes padded.
-    Padded,
+    /// All, with collections of rare sizes padded, and if need be a little beyond the limit.
+    Tight,
     /// All but the values that have proved too large.
     All,
 }
@@ -53,9 +53,11 @@ pub(crate) struct Fit {
     oversized: Vec<Name>,
     takes_only_protected: bool,
     takes_only_primaries: bool,
-    has_collections: bool,
-    /// Padding has been tried, or it is too late for that.
-    has_padded: bool,
+    /// The shards and the bytes that the saving server had in use. Release 0.3 did not note the bytes.
+    pub(super) saved_with: (usize, Option<u64>),
+    is_tight: bool,
+    /// A tight pass has begun, or it is too late for one.
+    has_been_tight: bool,
     wanted: Option<Pass>,
     /// The engine's count at the last failure. If it is the same at the next, that has another cause.
     out_of_memory: u64,
@@ -101,7 +103,6 @@ impl Shard {
                 true,
             ),
         };
-        fit.has_collections |= record.kind == Kind::Collection;
         fit.dropped_count += u64::from(skips && lacks_room && record.kind.is_whole());
         skips
     }
@@ -150,19 +151,36 @@ impl Shard {
         self.fit.takes_only_protected || self.cache.may_lose(key, has_deadline)
     }
 
+    /// Whether the server that saved the snapshot had no more room than this one.
+    fn has_former_room(&self) -> bool {
+        let (shards_count, bytes) = self.fit.saved_with;
+        self.budget.as_ref().is_some_and(|budget| {
+            budget.shards_count() <= shards_count
+                && bytes.is_none_or(|bytes| bytes <= budget.limit() as u64)
+        })
+    }
+
+    /// The memory that the next records may take. What was in memory before may include all of the reserve.
+    pub fn loading_writes(&self, budget: &Budget) -> Writes {
+        let is_only_pass = self.fit.is_beside_clients && budget.needs_claims();
+        match self.fit.is_tight || is_only_pass && self.has_former_room() {
+            true => Writes::Moving(budget.restart_credit()),
+            false => Writes::Admitted,
+        }
+    }
+
     /// Notes that a record could not be applied. A large value is named.
     #[cold]
     pub(super) fn note_misfit(&mut self, key: &Key<'_>, has_deadline: bool, large: Option<Name>) {
         let may_drop = self.may_drop(key, has_deadline);
+        let may_tighten = !self.fit.has_been_tight && self.has_former_room();
         let (fit, count) = (&mut self.fit, self.cache.stats().out_of_memory);
         if std::mem::replace(&mut fit.out_of_memory, count) == count {
             return;
         }
         match (may_drop, large) {
             (true, Some(name)) => fit.add_oversized(name),
-            (false, _) if fit.has_collections && !fit.has_padded => {
-                fit.wanted = fit.wanted.max(Some(Pass::Padded));
-            }
+            (false, _) if may_tighten => fit.wanted = fit.wanted.max(Some(Pass::Tight)),
             (false, _) if self.replica.is_none() => {
                 fit.wanted = fit.wanted.max(Some(Pass::Protected));
             }
@@ -204,10 +222,11 @@ impl Shard {
             passes_count: self.fit.passes_count + 1,
             oversized: std::mem::take(&mut self.fit.oversized),
             takes_only_primaries: pass == Pass::Primaries,
-            has_padded: self.fit.has_padded || pass != Pass::All,
+            is_tight: pass == Pass::Tight || pass == Pass::All && self.fit.is_tight,
+            has_been_tight: self.fit.has_been_tight || pass != Pass::All,
             ..Fit::default()
         };
-        self.cache.pad_collections(pass == Pass::Padded);
+        self.cache.pad_collections(self.fit.is_tight);
         self.begin_loading(summary);
         if let (Pass::Primaries, Some(replica)) = (pass, &mut self.replica) {
             replica

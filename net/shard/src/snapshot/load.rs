@@ -198,6 +198,7 @@ fn item_of(record: &Record<'_>, now: Now) -> ItemRecord {
 impl Shard {
     /// Prepares an empty shard for the records of a snapshot. In a cluster it then takes only those of whole copies.
     pub fn begin_loading(&mut self, summary: &Summary) {
+        self.fit.saved_with = (summary.streams.len(), summary.memory_bytes());
         if let Some(replica) = &mut self.replica {
             let labels = summary
                 .streams

@@ -20,19 +20,19 @@ const EACH: &str = "O(log N) for each field";
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
-    write(("hexpire", -6), Group::Hash, FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Seconds, Clock::FromNow))
+    write(("hexpire", -6), Group::Hash, GROWS_FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Seconds, Clock::FromNow))
         .syntax("key seconds [NX|XX|GT|LT] FIELDS numfields field...")
         .ruled_like("hset")
         .docs("7.4.0", EACH, "Give fields a TTL in seconds"),
-    write(("hpexpire", -6), Group::Hash, FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Milliseconds, Clock::FromNow))
+    write(("hpexpire", -6), Group::Hash, GROWS_FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Milliseconds, Clock::FromNow))
         .syntax("key milliseconds [NX|XX|GT|LT] FIELDS numfields field...")
         .ruled_like("hset")
         .docs("7.4.0", EACH, "Give fields a TTL in milliseconds"),
-    write(("hexpireat", -6), Group::Hash, FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Seconds, Clock::Unix))
+    write(("hexpireat", -6), Group::Hash, GROWS_FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Seconds, Clock::Unix))
         .syntax("key unix-seconds [NX|XX|GT|LT] FIELDS numfields field...")
         .ruled_like("hset")
         .docs("7.4.0", EACH, "Make fields expire at a Unix time in seconds"),
-    write(("hpexpireat", -6), Group::Hash, FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Milliseconds, Clock::Unix))
+    write(("hpexpireat", -6), Group::Hash, GROWS_FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Milliseconds, Clock::Unix))
         .syntax("key unix-milliseconds [NX|XX|GT|LT] FIELDS numfields field...")
         .ruled_like("hset")
         .docs("7.4.0", EACH, "Make fields expire at a Unix time in milliseconds"),
@@ -58,7 +58,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key FIELDS numfields field...")
         .ruled_like("hexists")
         .docs("7.4.0", EACH, "Tell when fields expire, as Unix times in milliseconds"),
-    write(("hgetex", -5), Group::Hash, FAST, Repeat::Never, INCREMENTED, get_and_expire)
+    write(("hgetex", -5), Group::Hash, GROWS_FAST, Repeat::Never, INCREMENTED, get_and_expire)
         .syntax("key [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|PERSIST] FIELDS numfields field...")
         .ruled_like("hincrby")
         .replies_with_data()
@@ -184,6 +184,7 @@ fn edit_fields(
         if applied.is_err() {
             // That needs no memory: only a field's first deadline makes it longer.
             (changed.iter().rev()).try_for_each(|&(name, old)| edit.set_deadline(name, old))?;
+            edit.count_as_annotation();
         }
         applied
     })

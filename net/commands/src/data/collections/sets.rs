@@ -22,7 +22,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .tips(ANY_OUTPUT)
         .replies_with_data()
         .docs("1.0.0", "O(log N) for each member", "Take members out at random"),
-    write(("smove", 4), Group::Set, FAST, Repeat::Never, MOVED, move_member)
+    write(("smove", 4), Group::Set, GROWS_FAST, Repeat::Never, MOVED, move_member)
         .syntax("key destination member")
         .docs("1.0.0", "O(log N)", "Move a member to another set"),
     read(("scard", 2), Group::Set, FAST, COUNTED, |call| count_elements(call, Set))

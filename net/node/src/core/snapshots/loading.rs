@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use fulmar_cluster::{Range, RangeSet, ShardIndex};
 use fulmar_engine::Time;
 use fulmar_shard::snapshot::{Backwards, Blocks, Damage, Pass, Placed};
-use fulmar_shard::{Account, Charge, ShardMask, Writes};
+use fulmar_shard::{Account, Charge, ShardMask};
 
 use super::work::{Pace, take_all};
 use crate::dispatch::Dispatcher;
@@ -183,8 +183,8 @@ impl Reader {
                     return true;
                 }
                 process.budget.settle(&mut tokens);
-                // What was in memory before may include all of the reserve.
-                let _reserve = process.budget.claim(Writes::Admitted, tokens.shard(index));
+                let writes = tokens.shard(index).loading_writes(&process.budget);
+                let _reserve = process.budget.claim(writes, tokens.shard(index));
                 if let Some(early) = early {
                     early.leave_out_hidden(index, &mut records);
                 }
@@ -221,14 +221,14 @@ impl Reader {
         let Some(pass) = wanted.filter(|_| lock(&load.damage).is_none()) else {
             return self.finish(tokens, dispatcher);
         };
-        if pass < Pass::Padded && self.stop_for_fewer_shards(process) {
+        if pass < Pass::Tight && self.stop_for_fewer_shards(process) {
             return;
         }
         match pass {
             Pass::All => {
                 tracing::warn!("a value is too large for --max-memory; starting over without it");
             }
-            Pass::Padded => tracing::info!(
+            Pass::Tight => tracing::info!(
                 "the keys don't fit --max-memory; starting over to pack them tighter"
             ),
             Pass::Primaries => tracing::warn!(
@@ -315,6 +315,12 @@ impl Reader {
         if dropped > 0 {
             tracing::error!(
                 "{dropped} items did not fit --max-memory or --max-value-size, so the snapshot is not loaded whole. {KEPT}"
+            );
+        }
+        if let bytes @ 1.. = process.budget.items_excess_bytes() {
+            tracing::warn!(
+                bytes,
+                "the keys take more than --max-memory, so writes that need memory get OOM; delete keys, or raise the limit"
             );
         }
         if snapshots.skips_evictable {

@@ -8,7 +8,7 @@ use fulmar_engine::{Cache, ShareId, ShareSet};
 
 use super::{
     FULL_BYTES, MARGIN_BYTES_MIN, MARGIN_DIVISOR, OVERDRAFT_BYTES_MAX, RESERVE_DIVISOR,
-    UNASKED_BYTES_MAX, Writes, bounded_reserve, sum,
+    RESTART_EXCESS_BYTES_PER_SHARD, UNASKED_BYTES_MAX, Writes, bounded_reserve, sum,
 };
 use crate::memory::room::PAGES_PER_STEP;
 use crate::memory::{Budget, Claim, Held, Shortage};
@@ -41,6 +41,29 @@ impl Budget {
         let spare_bytes = FULL_BYTES.max((self.limit() / RESERVE_DIVISOR).cast_signed());
         (self.available() > bytes.cast_signed() + spare_bytes)
             .then(|| self.claim(Writes::Storing(bytes), &mut ()))?
+    }
+
+    /// How much of the reserve may be in use once such writes have claimed their bytes; `None` if they are never refused.
+    pub(in crate::memory) fn used_reserve_max(&self, writes: Writes) -> Option<usize> {
+        let (bytes, quarters) = writes.needs()?;
+        Some(match writes {
+            Writes::Growing(_) => {
+                self.reserve_bytes() - (self.margin_bytes() / 2).saturating_sub(bytes)
+            }
+            _ => self.reserve_bytes() / 4 * quarters,
+        })
+    }
+
+    /// How much more a snapshot may take that did fit before the restart.
+    pub(crate) fn restart_credit(&self) -> usize {
+        (RESTART_EXCESS_BYTES_PER_SHARD * self.shards_count())
+            .saturating_add_signed(self.free.load(Relaxed) + self.passing_bytes().cast_signed())
+    }
+
+    /// How far the items alone are above the limit.
+    pub fn items_excess_bytes(&self) -> usize {
+        let free = self.free.load(Relaxed) + self.buffers_bytes().cast_signed();
+        free.min(0).unsigned_abs()
     }
 
     /// Whether the next writes may find no memory, since little is free in the node or in a share, and some items can't be evicted.
