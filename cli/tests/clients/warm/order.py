@@ -206,7 +206,8 @@ def the_first_keys_are_not_older_than_the_server(context):
 def commands_without_effect_keep_their_keys(context):
     """At the primary, and at its replica."""
     uses = {
-        "SET K 1": ["SET K 2 NX", "SETNX K 2", "SET K 2 IFEQ 3", "EXPIRE K 9 XX", "PERSIST K", "SETBIT K 0 0"],
+        "SET K 1": ["SET K 2 NX", "SETNX K 2", "SET K 2 IFEQ 3", "EXPIRE K 9 XX", "PERSIST K", "SETBIT K 0 0",
+                    "MSETNX K 2", "RENAMENX source K", "COPY source K"],
         "SADD K a": ["SADD K a", "SREM K b", "SMOVE K other b"], "ZADD K 1 a": ["ZADD K 1 a"], "PFADD K a": ["PFADD K a"],
         "HSET K a 1": ["HSETNX K a 2", "HSETEX K FNX FIELDS 1 a 2"], "XADD K 1 a b": ["XREAD STREAMS K 1"],
     }
@@ -219,7 +220,7 @@ def commands_without_effect_keep_their_keys(context):
         (primary,) = cluster.owners()
         other = next(node for node in cluster.nodes if node is not primary)
         with primary.connect() as link:
-            send_all(link, [command(first, key) for key, first in {**keys, "unused": "SET K 1"}.items()])
+            send_all(link, [command(first, key) for key, first in {**keys, "unused": "SET K 1", "source": "SET K 1"}.items()])
             for lap in range(30):
                 send_all(link, (("SET", f"{lap}:{number}", os.urandom(number % 100)) for number in range(10_000)))
                 time.sleep(0.1)

@@ -301,7 +301,7 @@ impl Pairs {
     fn store_if(&self, call: &mut Call<'_>, condition: Condition, expiry: Expiry) -> Replied {
         let is_due = condition == Condition::Always
             || (self.keys(call.args))
-                .all(|key| call.keys.entry(key).exists() == (condition == Condition::IfPresent));
+                .all(|key| call.keys.entry(key).mark_used() == (condition == Condition::IfPresent));
         if is_due {
             self.store(call, condition, expiry)?;
         }

@@ -314,7 +314,7 @@ impl<'s> Keyspace<'s> {
         let entering_bytes = (begins_move && !stays_in_share)
             .then(|| self.shards.at(source).cache.footprint(&key, self.now.time))
             .flatten();
-        if !replaces && self.entry_at(to).exists() {
+        if !replaces && self.entry_at(to).mark_used() {
             return Ok(Some(false));
         }
         if !stays_in_share && !is_in_steps && self.exceeds_share(from, share) {
