@@ -244,6 +244,17 @@ def key_events(context):
             require(int(listener.reply()[-1][1:]) < 20, "an old one is evicted")
 
 
+@check(timeout=30, shards=(1, 2), only="fulmar")
+def xread_reports_a_missing_key(context: Context) -> None:
+    """A stream without new entries is no miss."""
+    with context.serve() as server, Connection(server.port) as link, subscribe(server.port, "__keyevent@0__:keymiss") as hearing:
+        link.ok("CONFIG", "SET", "notify-keyspace-events", "Em")
+        link.ok("XADD", "stream", 1, "f", "v")
+        link.ok("XREAD", "STREAMS", "stream", "missing", 1, 0)
+        link.ok("GET", "last")
+        equal([hearing.reply()[-1] for _ in range(2)], [b"missing", b"last"])
+
+
 @check(timeout=30, shards=(1,))
 def key_events_start_at_once(context: Context) -> None:
     """Also in a pipeline that holds the shard."""

@@ -229,9 +229,15 @@ def a_refused_command_has_changed_nothing(context):
             pipeline(link, [("SET", f"pad:{number}", "p" * 1_000) for number in range(12_000)])
             return link
 
+        def has_consumer(key, name):
+            return any(one[1] == name for one in link.ok("XINFO", "CONSUMERS", key, "g"))
+
         link, refused_count = full(("HSET", *(word for number in numbers for word in (number, "v")))), 0
         for key in keys:
+            link.ok("WATCH", key)
             is_refused = has_error(link.call("HEXPIRE", key, 900, *fields))
+            is_unchanged = pipeline(link, [("MULTI",), ("EXEC",)])[1] == []
+            require(is_unchanged or not is_refused, "a refused command has aborted a WATCH")
             refused_count += is_refused
             count = sum(seconds > 0 for seconds in link.ok("HTTL", key, *fields))
             require(count == (0 if is_refused else link.ok("HLEN", key)), f"{count} fields have a TTL")
@@ -244,12 +250,17 @@ def a_refused_command_has_changed_nothing(context):
             reply = link.call("XCLAIM", key, "g", "first", 0, *numbers, "FORCE", "JUSTID")
             refused_count += has_error(reply) or len(reply) < len(numbers)
             require(link.ok("XPENDING", key, "g")[0] == (0 if has_error(reply) else len(reply)), "entries are claimed unseen")
+            require(not (has_error(reply) and has_consumer(key, b"first")), "a refused XCLAIM has created its consumer")
         require(refused_count > 0, "all are claimed")
         for key in keys:
             reply = link.call("XAUTOCLAIM", key, "g", "second", 0, 0, "JUSTID")
             owned = [entry[0] for entry in link.ok("XPENDING", key, "g", "-", "+", 100, "second")]
             left = [entry[0] for entry in link.ok("XPENDING", key, "g", "-", "+", 1, "first")]
             require(not owned if has_error(reply) else reply[:2] == [(left or [b"0-0"])[0], owned], f"{reply}, but it owns {owned}")
+            require(not (has_error(reply) and has_consumer(key, b"second")), "a refused XAUTOCLAIM has created its consumer")
+        for key in keys:
+            reply = link.call("XREADGROUP", "GROUP", "g", "third", "STREAMS", key, ">")
+            require(not (has_error(reply) and has_consumer(key, b"third")), "a refused XREADGROUP has created its consumer")
 
 
 @check(timeout=60, **{**ONCE, "shards": (4,)})

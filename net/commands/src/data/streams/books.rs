@@ -386,8 +386,11 @@ pub(crate) fn put_consumer(
             &active_ms.to_be_bytes(),
         ],
         edit,
-    )?;
-    Ok((number, is_new))
+    );
+    if is_new.is_err() && place.is_err() {
+        Key::new(group, NAME).number(number).remove(edit);
+    }
+    Ok((number, is_new?))
 }
 
 /// It must have no pending entries.

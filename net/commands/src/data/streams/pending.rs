@@ -225,7 +225,11 @@ impl<'a> Claim<'a> {
                     deliveries_count: self.deliveries_count.unwrap_or(counted),
                     consumer,
                 })
-            })?;
+            });
+            if is_claimed.is_err() && claimed.is_empty() && std::mem::take(&mut is_new) {
+                books::remove_consumer(edit, self.reader, consumer);
+            }
+            let is_claimed = is_claimed?;
             claimed.extend(is_claimed.then_some(entry));
             Ok(is_claimed)
         };

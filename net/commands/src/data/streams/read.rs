@@ -365,7 +365,12 @@ impl<'a> Read<'a> {
                 deliveries_count: 1,
                 consumer: known.unwrap_or_default(),
             };
-            let goes_on = self.deliver_some(edit, (part, &mut done_count), &mut group, delivery)?;
+            let goes_on = self.deliver_some(edit, (part, &mut done_count), &mut group, delivery);
+            // It fails only before the first entry.
+            if goes_on.is_err() && is_new {
+                books::remove_consumer(edit, (group.number, consumer), delivery.consumer);
+            }
+            let goes_on = goes_on?;
             if !goes_on && matches!(part, Part::New(..)) {
                 books::put_group(edit, name, (group.last_id, group.read_count))?;
             }
@@ -452,7 +457,10 @@ impl<'a> Read<'a> {
         self.expect_work(call, &starts)?;
         for (&key, &start) in self.keys.iter().zip(&starts) {
             let Some((mut part, bytes)) = self.choose(call, key, start)? else {
-                call.keys.entry(key).mark_used();
+                // It is no turn of one that waits for the key already.
+                if !call.keys.entry(key).mark_used() && call.keys.is_turn(key, KIND) {
+                    call.keys.entry(key).report(KeyEvent::KeyMiss);
+                }
                 failure = self
                     .reader
                     .and_then(|(group, name)| mark_seen(call, key, group, name).err())
