@@ -367,10 +367,7 @@ fn register_hot_keys(process: &Process, user: Option<&User>, registry: &mut Regi
     for (core, handle) in process.cores.iter().enumerate() {
         let hot_keys = handle.shard_stats().hot_keys.into_iter();
         for hot in hot_keys.filter(|hot| user.is_none_or(|user| user.may_read(&hot.key))) {
-            let mut label = vec![
-                ("core", core.to_string()),
-                ("key", overview::text(&hot.key)),
-            ];
+            let mut label = vec![("core", core.to_string()), ("key", key_label(&hot.key))];
             if hot.database != Database::FIRST {
                 label.push(("db", hot.database.0.to_string()));
             }
@@ -386,6 +383,24 @@ fn register_hot_keys(process: &Process, user: Option<&User>, registry: &mut Regi
     registry.register("hot_key_writes", "Writes per second of a hot (very often used) key. For a key outside database 0, the extra label db gives its database", writes);
 }
 
+/// Backslashes are doubled, as they are in a pattern, so that no key looks like the escaped bytes of another.
+fn key_label(key: &[u8]) -> String {
+    Vec::from_iter(key.split(|&byte| byte == b'\\').map(overview::text)).join(r"\\")
+}
+
 fn count(handle: &CoreHandle, counter: fn(&Counters) -> &crate::stats::counters::Counter) -> u64 {
     counter(&handle.counters).get()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::key_label;
+
+    #[test]
+    fn different_keys_have_different_labels() {
+        assert_eq!(key_label(b"a\xff"), r"a\xff");
+        assert_eq!(key_label(br"a\xff"), r"a\\xff");
+        assert_eq!(key_label(b"a\\\xff"), r"a\\\xff");
+        assert_ne!(key_label(b"a\n"), key_label(br"a\n"));
+    }
 }
