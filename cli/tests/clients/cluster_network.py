@@ -108,6 +108,12 @@ class Network:
         self.losses[receiver] = {}
         self._apply(receiver, {f"{self.address(sender)} tcp dport {port}": 1 for sender in range(self.count)})
 
+    def refuse_from(self, sender, nodes):
+        """Drops TCP from `sender` to the cluster ports of `nodes`. Replaces their other faults."""
+        for node in nodes:
+            self.losses[node.index] = {}
+            self._apply(node.index, {f"{self.address(sender)} tcp dport {node.cluster_port}": 1})
+
     def slow_down(self, sender, rate):
         """Limits all that `sender` sends to a rate such as `50mbit`."""
         try:

@@ -597,6 +597,37 @@ def a_member_behind_a_firewall_is_replaced_after_another_failover(context):
         cluster.wait_ready(60)
 
 
+@check(timeout=120, shards=(1,), only="fulmar")
+def a_member_that_opens_no_connection_is_replaced(context):
+    """The others still reach it, but it can replicate nothing."""
+    network = Network()
+    with Cluster(context, 3, network=network, **PROTECTED) as cluster:
+        closed, *rest = cluster.nodes
+        [key] = keys_of(cluster, [closed], 1, b"far")
+
+        def is_confirmed():
+            with rest[0].connect() as link:
+                return link.call("SET", key, 1) == b"OK" and link.call("WAIT", 1, 500) == 1
+
+        def is_replaced():
+            with closed.connect() as link:
+                link.send(encode("MSET", *range(40)))
+            return len(rest[0].status()["members"]) == 2
+
+        wait_until(is_confirmed, 15, "the first write")
+        network.refuse_from(closed.index, rest)
+        wait_until(is_replaced, 45, "a failover", interval=0.5)
+        end = time.monotonic() + 8
+        while time.monotonic() < end:
+            require(is_error(reply := closed.call("GET", key)), f"the replaced node replies {reply}")
+            require(len(rest[0].status()["members"]) == 2, "it is back")
+            time.sleep(0.2)
+        require(rest[0].call("INCR", key) == 2, "a write at the new primary")
+        network.heal()
+        cluster.wait_ready(30)
+        cluster.verify()
+
+
 @check(timeout=150, shards=(1,), only="fulmar")
 def a_repair_replaces_no_member(context):
     """Connections that failed before a repair must not count against a healthy node."""

@@ -1,4 +1,4 @@
-//! Fails over from a member whose heartbeats arrive, but to which no connection opens.
+//! Fails over from a member whose heartbeats arrive, but to which no connection opens, or which can open none itself.
 //!
 //! ```text
 //! a core can't connect, or another node says so --> probe --fails--> report by datagram --lasts--> accusation
@@ -102,6 +102,15 @@ impl Isolation {
             && topology.is_quorum(|member| self.reports.get(&member).is_some_and(accuses))
     }
 
+    /// The members that say that they can't connect to a quorum.
+    fn stranded(&self, topology: &Topology) -> impl Iterator<Item = NodeId> {
+        (self.reports.iter())
+            .filter(|(_, (report, _))| {
+                !topology.is_quorum(|node| !report.unreachable.contains(&node))
+            })
+            .map(|(&node, _)| node)
+    }
+
     /// Takes what the probes show now, and returns the report to send.
     fn due_report(&mut self, mut found: Report, now: Time) -> Option<Report> {
         // Moves can raise the epoch for minutes.
@@ -146,16 +155,25 @@ impl Control<'_> {
             }
         }
         let is_reached = |node| node == own || view.is_heard(node) && !unreachable.contains(&node);
+        let has_quorum = topology.is_quorum(is_reached);
+        let stranded: Vec<_> = (isolation.stranded(topology))
+            .filter(|&node| node != own && is_reached(node))
+            .collect();
+        // Without a quorum beside them, this node would pass for stranded too, and the reports would keep each other alive.
+        if topology.is_quorum(|node| is_reached(node) && !stranded.contains(&node)) {
+            unreachable.extend(stranded);
+            unreachable.sort_unstable();
+        }
         let found = Report {
             epoch: topology.epoch(),
-            accuses: !unreachable.is_empty() && topology.is_quorum(is_reached),
+            accuses: !unreachable.is_empty() && has_quorum,
             unreachable,
         };
         let due = isolation.due_report(found, now);
         if !isolation.reports.is_empty() && isolation.is_accused(own, topology) {
             tracing::error!(
-                "a quorum can't connect to this node, so it gives up its ranges; check its certificate, \
-                 and the firewall for TCP on its cluster port"
+                "a quorum can't connect to this node, or it can't connect to a quorum, so it gives up its ranges; \
+                 check its certificate, and the firewall for TCP to and from the cluster ports"
             );
             isolation.reports.clear();
             isolation.silent_until = Some(now.plus_ms(SILENT_MS));
