@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use fulmar_cluster::coordinator::timing::{EXTRA_TIMEOUT_MS_MAX, OPERATOR_REQUEST_MS, SILENT_MS};
+use fulmar_server::WAITING_FOR_MEMORY;
 
 use super::status::{self, Status};
 use super::stop;
@@ -308,7 +309,7 @@ fn why_stalled(node: &Node, status: &Status, time: Duration) -> Option<String> {
     let addresses = Vec::from_iter(filling.map(status::Member::address));
     let of_full = statuses(node, &addresses).find_map(|other| {
         let text = other.waiting_for.as_ref();
-        let text = text.filter(|text| text.starts_with("waiting for memory"))?;
+        let text = text.filter(|text| text.starts_with(WAITING_FOR_MEMORY))?;
         Some(format!(
             "{} is {text}",
             other.member(&other.node)?.address()

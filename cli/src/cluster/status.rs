@@ -39,6 +39,8 @@ pub(super) struct Status {
     #[serde(default)]
     pub(super) outsiders: Vec<String>,
     #[serde(default)]
+    pub(super) dead: Vec<String>,
+    #[serde(default)]
     pub(super) step_down: bool,
 }
 
@@ -425,6 +427,7 @@ pub(super) mod tests {
             detours: Vec::new(),
             unreachable: Vec::new(),
             outsiders: Vec::new(),
+            dead: Vec::new(),
         }
     }
 

@@ -25,12 +25,19 @@ pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
         let outsiders = lasting_outsiders(&mut first)?;
         // One that has only just appeared gets its time in the next attempt.
         if let Some(nodes) = freeze(&mut first, &members)?
-            && first.status()?.outsiders == outsiders
+            && let status = first.status()?
+            && status.outsiders == outsiders
         {
             shut_down(nodes)?;
             for node in &outsiders {
                 errln!(
                     "fulmar: node {node} is not a member, so it was not stopped; send it SIGTERM"
+                );
+            }
+            // Nobody can tell a stalled node from a dead one, so this is no failure.
+            for node in status.dead.iter().filter(|&one| !outsiders.contains(one)) {
+                errln!(
+                    "fulmar: node {node} was taken for dead, so it was not stopped; if it still runs, send it SIGTERM"
                 );
             }
             return Ok(match outsiders.is_empty() {

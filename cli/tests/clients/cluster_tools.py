@@ -132,8 +132,20 @@ def a_stop_just_after_a_death_and_a_drain_succeeds(context):
         killed.kill()
         cluster.wait_ready(owners=4, copies=0)
         cluster.operator("drain", node=drained)
-        cluster.operator("stop")
+        require(f"{drained.host}:{drained.cluster_port} " not in cluster.operator("stop"), "the drained node is named")
         equal([node.server.wait(30) for node in (*members, drained)], [0] * 4, "the exit codes")
+
+
+@check(timeout=90, **ONCE)
+def a_stop_names_a_stalled_node(context):
+    with Cluster(context, 3, start=False) as cluster:
+        start_with_snapshots(cluster)
+        *members, stalled = cluster.nodes
+        stalled.pause()
+        cluster.wait_ready(owners=2, copies=0)
+        require(f"{stalled.host}:{stalled.cluster_port} was taken for dead" in cluster.operator("stop"), "it is not named")
+        equal([node.server.wait(30) for node in members], [0, 0], "the members' exit codes")
+        stalled.kill()
 
 
 @check(timeout=120, **ONCE)

@@ -82,6 +82,7 @@ pub use self::admin::tuning::reserve_clients;
 pub use self::boot::member::MemberParts;
 pub use self::boot::{Boot, BootError, Ports};
 pub use self::client::service::Port;
+pub use self::cluster::map::status::WAITING_FOR_MEMORY;
 pub use self::config::bind::{Bind, BindAddress, BindError};
 pub use self::config::buffer_limit::BufferLimit;
 pub use self::config::change::{ConfigChange, TlsFile};

@@ -27,7 +27,7 @@ pub use fulmar_node::{
     AuthClients, Bind, BindAddress, BindError, BootError, ClusterConfig, Config, Dispatch,
     Endpoint, HOT_COPY_MS_MAX, Io, Log, MemcachedConfig, Minority, NoEndpoint, SHARD_BYTES_MIN,
     ServerCheck, SnapshotConfig, TlsClient, TlsConfig, TlsError, TlsNodes, Tuner, UnixSocket,
-    UserField,
+    UserField, WAITING_FOR_MEMORY,
 };
 pub use fulmar_node::{ConfigChange, FLASH_FILE, FlashConfig, LogLevel, ShareRule, eviction_named};
 pub use fulmar_protocol::command::number::memory_bytes;

@@ -337,6 +337,11 @@ impl Coordinator {
         self.branch.is_some()
     }
 
+    /// The latest nodes that were removed for their silence, and have not joined again. They may only have stalled.
+    pub fn dead_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.requests.dead.iter().copied()
+    }
+
     /// The members that aren't heard.
     pub fn silent_members(&self, now: Time) -> impl Iterator<Item = NodeId> + '_ {
         self.others()
@@ -534,6 +539,7 @@ impl Coordinator {
         let is_kept = |id: &NodeId| topology.member(*id).is_some();
         let kept = others.iter().chain([&self.me]).filter(|id| is_kept(id));
         self.requests.note_shrinking(others.len() + 1, kept.count());
+        self.requests.dead.retain(|id| !is_kept(id));
         for id in others.into_iter().filter(|id| !is_kept(id)) {
             let heard = self.liveness.get(id).and_then(|contact| contact.heard);
             // Others may have noticed the silence a little earlier than this node.

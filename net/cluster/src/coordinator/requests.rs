@@ -12,6 +12,9 @@ use crate::{
     Epoch, FormatLevel, Incarnation, Member, NodeId, Range, RangeSet, Term, Time, Topology,
 };
 
+/// The most former members that are remembered as dead.
+const DEAD_MAX: usize = 16;
+
 /// Requests that this node got from others, and its own.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
@@ -36,6 +39,8 @@ pub(super) struct Requests {
     leave_by: Option<Time>,
     /// A member that was to stay has failed while this node was leaving.
     has_lost_successor: bool,
+    /// Former members that fell silent without asking to leave, the latest first.
+    pub(super) dead: Vec<NodeId>,
     are_all_leaving: bool,
     /// Since when this node wants to be removed, in order to join again.
     step_down_since: Option<Time>,
@@ -183,6 +188,10 @@ impl Requests {
     pub(super) fn note_death(&mut self, node: NodeId, heard: Option<Time>) {
         let was_alive = self.leaving_since.is_some_and(|since| heard > Some(since));
         self.has_lost_successor |= was_alive && !self.leaving.contains_key(&node);
+        if !self.leaving.contains_key(&node) {
+            self.dead.insert(0, node);
+            self.dead.truncate(DEAD_MAX);
+        }
     }
 
     /// A decision keeps `kept` of `before` members. It keeps a single one of more than two only if all are leaving.

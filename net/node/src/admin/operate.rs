@@ -141,6 +141,7 @@ impl NodeHandle<'_, '_> {
             counters: status.counters,
             waiting_for: status.waiting_for,
             outsiders: status.outsiders,
+            dead: status.dead,
             writes_behind: status.writes_behind,
             writes_given_up: status.writes_given_up,
             counts,

@@ -45,6 +45,8 @@ pub(crate) struct AdminStatus {
     pub(crate) waiting_for: Option<String>,
     /// Nodes that are running, but are no members.
     pub(crate) outsiders: Vec<String>,
+    /// Former members that were removed for their silence.
+    pub(crate) dead: Vec<String>,
     /// Writes that this node's copies knew they lacked when they were promoted.
     pub(crate) writes_behind: u64,
     /// How often this node took over from a sole primary while it was catching up.

@@ -12,6 +12,7 @@ use fulmar_shard::Bug;
 use super::tasks::Task;
 use super::{Control, readiness as waiting};
 use crate::cluster::map::endpoint::{MemberPorts, MemberView};
+use crate::cluster::map::status::WAITING_FOR_MEMORY;
 use crate::cluster::map::view::{ClusterStatus, ClusterView};
 use crate::cluster::operator_requests::AdminStatus;
 use crate::cluster::serving::Serving;
@@ -25,8 +26,7 @@ const LEFT_INFORM_MS: u64 = 50;
 
 /// A copy that does not fit is begun again and again. The message stays between the attempts.
 const NO_ROOM_MS: u64 = 5_000;
-const NO_ROOM: &str =
-    "waiting for memory: its replicas don't fit --max-memory, and nothing may be evicted";
+const NO_ROOM: &str = "its replicas don't fit --max-memory, and nothing may be evicted";
 const NO_DISK: &str = "waiting for its node directory to become writable; until then this node does not vote, which can block failovers";
 const MERGING: &str = "waiting for the primaries to take the keys and invalidations that only this node has; if this lasts, they lack memory, or this node cannot save a snapshot";
 
@@ -48,6 +48,9 @@ impl Control<'_> {
             waiting_for: self.waiting_for(now),
             outsiders: (self.coordinator.decided())
                 .map_or_default(|topology| self.discovery.outsiders(topology)),
+            dead: (self.coordinator.dead_nodes())
+                .map(|node| self.discovery.describe(node))
+                .collect(),
             is_cluster_stopping: self.coordinator.is_cluster_stopping(),
             ..self.admin_status
         };
@@ -98,7 +101,9 @@ impl Control<'_> {
                     .to_owned()
             }
             _ if self.has_failing_disk => NO_DISK.to_owned(),
-            _ if self.lacks_room(now) && !Bug::HidesLackOfRoom.is_on() => NO_ROOM.to_owned(),
+            _ if self.lacks_room(now) && !Bug::HidesLackOfRoom.is_on() => {
+                format!("{WAITING_FOR_MEMORY}: {NO_ROOM}")
+            }
             _ if self.process.merges_count() > 0 => MERGING.to_owned(),
             _ if self.shared.admin.is_synced() => return None,
             _ if self.coordinator.moves().is_paused => {

@@ -10,6 +10,9 @@ use serde::Serialize;
 use super::endpoint::MemberView;
 use super::view::ClusterView;
 
+/// How `waiting_for` begins at a node whose replicas don't fit. The tools of other releases look for it too.
+pub const WAITING_FOR_MEMORY: &str = "waiting for memory";
+
 /// What this node is doing in the cluster, which its view does not include.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
@@ -45,6 +48,8 @@ pub(crate) struct Progress {
     pub unreachable: Vec<NodeId>,
     /// Nodes that are running, but are no members.
     pub outsiders: Vec<String>,
+    /// Former members that were removed for their silence.
+    pub dead: Vec<String>,
 }
 
 /// How far a follower is behind, summed over the cores of both nodes.
@@ -102,6 +107,7 @@ struct Status<'v> {
     detours: Vec<DetourStatus>,
     unreachable: Vec<String>,
     outsiders: &'v [String],
+    dead: &'v [String],
 }
 
 #[derive(Serialize)]
@@ -308,6 +314,7 @@ impl ClusterView {
                 .collect(),
             unreachable: progress.unreachable.iter().map(NodeId::to_string).collect(),
             outsiders: &progress.outsiders,
+            dead: &progress.dead,
         };
         serde_json::to_string(&status).expect("structures of numbers and texts")
     }
