@@ -61,9 +61,9 @@ class Result:
         return [sample for sample in self.samples if sample.failure and since <= sample.due < until
                 and (ranges is None or sample.range in ranges)]
 
-    def require_answered(self, context, when, since=0.0, until=float("inf"), ranges=None):
+    def require_answered(self, context, when, since=0.0, until=float("inf"), ranges=None, late_share=0.0):
         """Requires that no request failed. A time-out passes if the machine stalled around it, up to a third of all.
-        One in twenty may have another cause, since a node can starve alone. With `--long` none passes."""
+        One in twenty may have another cause, since a node can starve alone. With `--long` only `late_share` pass."""
         failures = self.failures(since, until, ranges)
         errors = [sample for sample in failures if sample.failure not in ("late", "no answer")]
         require(not errors, f"{len(errors)} errors {when}: {errors[:3]}")
@@ -73,7 +73,7 @@ class Result:
         for number, count in collections.Counter(unexplained).items():
             require(20 * count <= asked[number], f"range {number}: {count} of {asked[number]} timed out {when}")
         require(3 * len(failures) <= asked.total(), f"{len(failures)} of {asked.total()} timed out {when}")
-        context.target(not failures, f"{len(failures)} time-outs {when}: {failures[:3]}")
+        context.target(len(failures) <= late_share * asked.total(), f"{len(failures)} time-outs {when}: {failures[:3]}")
 
     def unserved(self, ranges, since, until=float("inf")):
         """The `ranges` in which no request was both due and answered within the interval."""
