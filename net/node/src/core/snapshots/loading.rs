@@ -22,8 +22,10 @@ use crate::snapshots::found::{KEPT, report_refusal};
 use crate::snapshots::load::Load;
 
 const LOG_MS: u64 = 2_000;
-/// How often a block waits for busy shards that may have room for it.
-const WAITS_MAX: u32 = 32;
+/// How often a block waits a millisecond for busy shards that may have room for it. Their core may have lost its CPU for a while.
+const WAITS_MAX: u32 = 1_000;
+/// Clients can keep the shards busy for ever.
+const WAITS_BESIDE_CLIENTS_MAX: u32 = 32;
 
 /// The reading of one stream.
 struct Stream {
@@ -170,7 +172,7 @@ impl Reader {
         leave_out_unusable(&mut records, load, process);
         let shards =
             (self.unapplied).get_or_insert_with(|| records.iter().map(|one| one.shard).collect());
-        if self.waits_count < WAITS_MAX
+        if self.waits_count < early.map_or(WAITS_MAX, |_| WAITS_BESIDE_CLIENTS_MAX)
             && !(process.budget).make_room_for(&records, load.used_bytes.load(Ordering::Relaxed))
         {
             self.waits_count += 1;
