@@ -83,24 +83,30 @@ def jobs_that_scripts_move_survive_in_whole(context):
 
 
 @contextlib.contextmanager
-def overfull_queue(context, push, other_bytes=0):
-    """Pushes jobs until the smaller replica confirms no more, and then some. Yields how many it has confirmed, too."""
+def larger_primary(context):
+    """Yields a link to the first node, which has twice the others' memory, and a key of that node."""
     with Cluster(context, 3, start=False, layout="spread", **FULL) as cluster:
         primary = cluster.nodes[0]
         primary.flags["max_memory"] = "64MiB"
         cluster.start()
-        key = f"{{{cluster.key_of(primary)}}}jobs"
         with primary.connect(30) as link:
-            link.ok("SET", key + "-other", random.randbytes(other_bytes))
-            for confirmed in range(0, 100_000, JOBS):
-                pipeline(link, push(key, range(confirmed, confirmed + JOBS)))
-                if link.call("WAIT", 1, 3000) != 1:
-                    break
-            require(confirmed > 10 * JOBS and link.ok("EXISTS", key), f"only {confirmed} jobs are confirmed")
-            pipeline(link, push(key, range(confirmed + JOBS, confirmed + 2 * JOBS)))
-            # Meanwhile the replica asks for the whole queue.
-            require(link.call("WAIT", 1, 3000) == 0, "the replica is not full")
-            yield cluster, link, key, confirmed
+            yield cluster, link, f"{{{cluster.key_of(primary)}}}jobs"
+
+
+@contextlib.contextmanager
+def overfull_queue(context, push, other_bytes=0):
+    """Pushes jobs until the smaller replica confirms no more, and then some. Yields how many it has confirmed, too."""
+    with larger_primary(context) as (cluster, link, key):
+        link.ok("SET", key + "-other", random.randbytes(other_bytes))
+        for confirmed in range(0, 100_000, JOBS):
+            pipeline(link, push(key, range(confirmed, confirmed + JOBS)))
+            if link.call("WAIT", 1, 3000) != 1:
+                break
+        require(confirmed > 10 * JOBS and link.ok("EXISTS", key), f"only {confirmed} jobs are confirmed")
+        pipeline(link, push(key, range(confirmed + JOBS, confirmed + 2 * JOBS)))
+        # Meanwhile the replica asks for the whole queue.
+        require(link.call("WAIT", 1, 3000) == 0, "the replica is not full")
+        yield cluster, link, key, confirmed
 
 
 def job():
@@ -119,11 +125,11 @@ def push_stream(key, numbers):
     return [("XADD", key, "*", "job", job()) for _ in numbers]
 
 
-def count_after_failover(cluster, command, key):
+def count_after_failover(cluster, command, *keys):
     cluster.nodes[0].kill()
     with cluster.live()[0].connect(30) as link:
-        wait_until(lambda: not is_error(link.call("DEL", key + "-")), 30, "the failover")
-        return link.ok(command, key)
+        wait_until(lambda: not is_error(link.call("DEL", keys[0] + "-")), 30, "the failover")
+        return link.ok(command, *keys)
 
 
 @check(**ONCE)
@@ -133,6 +139,21 @@ def confirmed_jobs_survive(context):
             count = count_after_failover(cluster, command, key)
             require(count >= confirmed, f"{command} is {count}, but {confirmed} jobs were confirmed")
             require(count % step == 0, f"{command} is {count}: a part of a command was applied")
+
+
+@check(**ONCE)
+def thousands_of_queues_that_outgrow_the_replica_survive(context):
+    """They are more than the replica waits for at a time."""
+    with larger_primary(context) as (cluster, link, key):
+        keys = [f"{key}:{number}" for number in range(4_000)]
+        pipeline(link, [("RPUSH", one, *range(200)) for one in keys])
+        require(link.call("WAIT", 1, 10_000) == 1, "the queues are not confirmed")
+        for some in batches(12 * keys):
+            pipeline(link, [("RPUSH", one, job()) for one in some])
+            link.call("WAIT", 1, 10)
+        require(link.call("WAIT", 1, 3000) == 0, "the replica is not full")
+        count = count_after_failover(cluster, "EXISTS", *keys)
+        require(count == len(keys), f"{count} of {len(keys)} queues are left")
 
 
 @check(**ONCE)

@@ -35,13 +35,19 @@ impl ShardStore<'_> {
         if self.cache.may_lose(key, new.has_deadline) {
             probe::report_loss(key.bytes(), probe::Loss::Value);
         } else if let Some((old_size, is_plain)) = self.size_of(key, size) {
+            let budget = self.budget.filter(|_| is_plain);
             if is_plain && size <= old_size {
-                let budget = self.budget;
                 let _claim = budget.and_then(|budget| budget.claim(Writes::Freeing(0), self));
                 is_stored = attempt(self);
             }
             if !is_stored && size >= old_size {
                 return false;
+            }
+            if !is_stored {
+                // The new value takes the old one's memory in the same step, so that no failover comes in between.
+                self.cache.delete(key, self.time);
+                let _claim = budget.and_then(|budget| budget.claim(Writes::Admitted, self));
+                is_stored = attempt(self);
             }
         }
         self.end_write(key, is_stored, new.stamp, Effect::Whole);

@@ -14,9 +14,6 @@ use crate::replication::{
 };
 use crate::{Bug, Range, Seq, Time};
 
-/// A protected value with no more elements stays for a failover, however many values are awaited.
-const KEPT_ELEMENTS_MAX: usize = 128;
-
 /// The data that entries are applied to.
 pub(in crate::replication) struct ApplyContext<'a> {
     pub(in crate::replication) copies: &'a mut Copies,
@@ -420,11 +417,8 @@ impl Source {
                 self.missing.renew(range, entry.term, key, context.now)
             }
             true => self.missing.want(range, entry.term, key, context.now),
-            // The position waits in any case. Beyond the bound, a large collection's memory may be what the awaited values need.
-            false => {
-                self.missing.insist(range, entry.term, key, context.now)
-                    || head.is_some_and(|head| head.elements_count <= KEPT_ELEMENTS_MAX)
-            }
+            // The position waits in any case. So the old value stays for a failover, however many values are awaited.
+            false => self.missing.insist(range, entry.term, key, context.now) || head.is_some(),
         };
         if is_awaited && head.is_some() && !fits {
             context.copies.note_awaited_value(range);
