@@ -34,7 +34,7 @@ pub enum Pass {
     Protected,
     /// The ranges of which the node was the primary.
     Primaries,
-    /// All, with collections of rare sizes padded, and if need be a little beyond the limit.
+    /// All, with collections of rare sizes padded. What fitted before the restart may exceed the limit a little.
     Tight,
     /// All but the values that have proved too large.
     All,
@@ -55,6 +55,7 @@ pub(crate) struct Fit {
     takes_only_primaries: bool,
     /// The shards and the bytes that the saving server had in use. Release 0.3 did not note the bytes.
     pub(super) saved_with: (usize, Option<u64>),
+    has_collections: bool,
     is_tight: bool,
     /// A tight pass has begun, or it is too late for one.
     has_been_tight: bool,
@@ -103,6 +104,7 @@ impl Shard {
                 true,
             ),
         };
+        fit.has_collections |= record.kind == Kind::Collection;
         fit.dropped_count += u64::from(skips && lacks_room && record.kind.is_whole());
         skips
     }
@@ -163,7 +165,7 @@ impl Shard {
     /// The memory that the next records may take. What was in memory before may include all of the reserve.
     pub fn loading_writes(&self, budget: &Budget) -> Writes {
         let is_only_pass = self.fit.is_beside_clients && budget.needs_claims();
-        match self.fit.is_tight || is_only_pass && self.has_former_room() {
+        match (self.fit.is_tight || is_only_pass) && self.has_former_room() {
             true => Writes::Moving(budget.restart_credit()),
             false => Writes::Admitted,
         }
@@ -173,7 +175,8 @@ impl Shard {
     #[cold]
     pub(super) fn note_misfit(&mut self, key: &Key<'_>, has_deadline: bool, large: Option<Name>) {
         let may_drop = self.may_drop(key, has_deadline);
-        let may_tighten = !self.fit.has_been_tight && self.has_former_room();
+        let may_tighten =
+            !self.fit.has_been_tight && (self.fit.has_collections || self.has_former_room());
         let (fit, count) = (&mut self.fit, self.cache.stats().out_of_memory);
         if std::mem::replace(&mut fit.out_of_memory, count) == count {
             return;
