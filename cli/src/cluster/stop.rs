@@ -1,5 +1,6 @@
 //! `fulmar cluster stop`: stops all nodes at one point of their logs, each with a snapshot.
 
+use std::collections::BTreeSet;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
@@ -24,10 +25,12 @@ pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
     for _ in 0..ATTEMPTS_COUNT {
         let outsiders = lasting_outsiders(&mut first)?;
         // One that has only just appeared gets its time in the next attempt.
-        if let Some(nodes) = freeze(&mut first, &members)?
-            && let status = first.status()?
-            && status.outsiders == outsiders
+        if let Some(mut nodes) = freeze(&mut first, &members)?
+            && first.status()?.outsiders == outsiders
         {
+            // A member knows only of those that it has seen die.
+            let statuses = nodes.iter_mut().flat_map(Node::status);
+            let dead = BTreeSet::from_iter(statuses.flat_map(|status| status.dead));
             shut_down(nodes)?;
             for node in &outsiders {
                 errln!(
@@ -35,7 +38,7 @@ pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
                 );
             }
             // Nobody can tell a stalled node from a dead one, so this is no failure.
-            for node in status.dead.iter().filter(|&one| !outsiders.contains(one)) {
+            for node in dead.iter().filter(|&one| !outsiders.contains(one)) {
                 errln!(
                     "fulmar: node {node} was taken for dead, so it was not stopped; if it still runs, send it SIGTERM"
                 );

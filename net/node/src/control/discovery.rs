@@ -75,12 +75,22 @@ impl Discovery {
 
     /// A node's name and last address, for people.
     pub(super) fn describe(&self, node: NodeId) -> String {
-        let known = self.identity_of(node).map(|one| one.cluster_address.into());
-        let remembered = || self.remembered.0.get(&node)?.first().cloned();
-        match known.or_else(remembered) {
+        match self.endpoint_of(node) {
             Some(endpoint) => format!("{:016x} at {endpoint}", node.0),
             None => format!("{:016x}", node.0),
         }
+    }
+
+    fn endpoint_of(&self, node: NodeId) -> Option<Endpoint> {
+        let known = self.identity_of(node).map(|one| one.cluster_address.into());
+        known.or_else(|| self.remembered.0.get(&node)?.first().cloned())
+    }
+
+    /// Whether a member listens where this node did, as after a restart with an empty directory.
+    pub(super) fn is_replaced(&self, node: NodeId, topology: &Topology) -> bool {
+        let endpoint = self.endpoint_of(node);
+        endpoint.is_some()
+            && (topology.members().iter()).any(|one| self.endpoint_of(one.id) == endpoint)
     }
 
     /// Describes the nodes that gossip finds alive, although they are no members.

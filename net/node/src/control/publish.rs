@@ -49,6 +49,10 @@ impl Control<'_> {
             outsiders: (self.coordinator.decided())
                 .map_or_default(|topology| self.discovery.outsiders(topology)),
             dead: (self.coordinator.dead_nodes())
+                .filter(|&node| {
+                    (self.coordinator.decided())
+                        .is_none_or(|one| !self.discovery.is_replaced(node, one))
+                })
                 .map(|node| self.discovery.describe(node))
                 .collect(),
             is_cluster_stopping: self.coordinator.is_cluster_stopping(),
