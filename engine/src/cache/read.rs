@@ -3,10 +3,10 @@
 use std::ops::Range;
 
 use crate::cache::Cache;
-use crate::item::{Extensions, Item, Meta, key_of};
+use crate::item::{Extensions, Item, Layout, Meta, key_of};
 use crate::key::{Database, Key};
 use crate::order::Queues;
-use crate::slab::Handle;
+use crate::slab::{ClassId, Handle};
 use crate::time::Time;
 
 /// The most items that are prefetched together: these fit the first-level cache.
@@ -58,10 +58,16 @@ impl Cache {
         Some(chunk_bytes(handle) + tree_bytes + segments.map(chunk_bytes).sum::<usize>())
     }
 
-    /// The bytes of the chunk that has a key's header, and its value if that is short; `None` if there is no live item. O(1).
-    pub fn chunk_bytes(&self, key: &Key<'_>, now: Time) -> Option<usize> {
+    /// The bytes of a key's item without its key, and without a long value; `None` if there is no live item. O(1).
+    pub fn bytes_beside_key(&self, key: &Key<'_>, now: Time) -> Option<usize> {
         let handle = self.peek_handle(key, now)?;
-        Some(self.slab.class_of(handle).chunk_bytes())
+        Some(Layout::of(&self.slab, handle, self.slab.meta(handle)).bytes() - key.bytes().len())
+    }
+
+    /// The size of the chunk for a key's item with so many more bytes, if its share has no page of that size yet. O(1).
+    pub fn new_chunk_size(&self, key: &Key<'_>, bytes_beside_key: usize) -> Option<usize> {
+        let class = ClassId::fitting(key.bytes().len() + bytes_beside_key)?;
+        (self.slab.owned_count(self.bin_for(key, class)) == 0).then(|| class.chunk_bytes())
     }
 
     /// Makes a key's item the most recently used; false if there is no live one. O(1).

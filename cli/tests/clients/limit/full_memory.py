@@ -113,11 +113,15 @@ def a_transaction_that_makes_many_sizes_is_not_torn(context):
     with context.serve(max_memory="16MiB", eviction="noeviction") as server, Connection(server.port) as link:
         fill_with_numbers(link)
         renames = [("RENAME", key, str(key).rjust(40 * key, "x")) for key in range(1, 100)]
-        for commands in (renames, [("SET", 0, "x"), *renames], [("SELECT", 0), *renames]):
+        for commands in (renames, [("SET", 0, "x"), *renames]):
             reply = pipeline(link, [("MULTI",), *commands, ("EXEC",)])[-1]
             require("EXECABORT" in str(reply), f"it has begun: {str(reply)[-200:]}")
         reply = pipeline(link, [("MULTI",), *(("EXPIRE", key, 900) for key in range(2_000)), ("EXEC",)])[-1]
         require(reply == [1] * 2_000, f"keys of one size get no TTL: {str(reply)[-200:]}")
+        cheap = [*(("EXPIRE", f"missing:{key}", 900) for key in range(300)), *(("GETEX", key, "EX", 800) for key in range(300))]
+        for first in (("EXPIRE", 2_000, 900), ("SELECT", 0)):
+            reply = pipeline(link, [("MULTI",), first, *cheap, ("EXEC",)])[-1]
+            require("OOM" not in str(reply), f"one that needs no memory is refused: {str(reply)[-200:]}")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")

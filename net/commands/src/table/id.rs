@@ -64,6 +64,8 @@ impl CommandId {
     pub const PSUBSCRIBE: Self = Self::named("psubscribe");
     pub const PUBLISH: Self = Self::named("publish");
     pub const QUIT: Self = Self::named("quit");
+    pub const RENAME: Self = Self::named("rename");
+    pub const RENAMENX: Self = Self::named("renamenx");
     pub const RESET: Self = Self::named("reset");
     pub const SCRIPT_LOAD: Self = Self::named("script|load");
     pub const SELECT: Self = Self::named("select");

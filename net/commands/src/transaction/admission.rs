@@ -1,13 +1,16 @@
 //! Decides before its first write whether a transaction fits in a full memory.
 
+use std::collections::BTreeSet;
+
 use fulmar_engine::ShareSet;
+use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_shard::{Claim, Keyspace, Now, ShardSet, Writes};
 
 use super::Transaction;
 use crate::table::{CommandId, Flags, Scope};
 
-/// The most that a TTL adds to an item.
-const TTL_BYTES: usize = 16;
+/// What a TTL usually adds to an item.
+const TTL_BYTES: usize = 12;
 
 impl Transaction {
     /// False if memory might run out between its writes. One that only deletes always runs, and a script alone has its own
@@ -31,24 +34,22 @@ impl Transaction {
         let growing = writes
             .clone()
             .filter(|spec| spec.flags.contains(Flags::GROWS_KEY));
-        let is_draining = !stores && budget.is_full();
-        // Otherwise the one page of a single such command is sure to be free.
-        let may_tear = growing.count() > usize::from(!is_draining) && writes.count() > 1;
-        let growth_bytes = match may_tear {
-            true => budget.bytes_to_grow(self.growing_keys(shards, now)),
-            false => 0,
+        // Each kind of claim covers the page of a single such command.
+        let new_bytes = match growing.count() {
+            0 | 1 => 0,
+            _ => self.new_pages_count(shards, now) * PAGE_BYTES,
         };
-        if !stores && !is_draining && growth_bytes == 0 {
+        if !stores && new_bytes == 0 && !budget.is_full() {
             return true;
         }
         let shares = self.written_shares(shards);
-        let kind = match (stores, growth_bytes) {
-            (true, _) if !budget.may_refuse(shares) => None,
-            (true, _) => Some(Writes::Storing(
-                budget.bytes_to_store(self.argument_lengths()) + growth_bytes,
-            )),
-            (false, 0) => Some(Writes::Draining),
-            (false, _) => Some(Writes::Growing(growth_bytes)),
+        let kind = if stores {
+            let bytes = || budget.bytes_to_store(self.argument_lengths()) + new_bytes;
+            budget.may_refuse(shares).then(|| Writes::Storing(bytes()))
+        } else if new_bytes > 0 || writes.count() > 1 && self.grows_keys(shards, now) {
+            Some(Writes::Growing(new_bytes))
+        } else {
+            Some(Writes::Draining)
         };
         self.claim = kind.map_or(Some(Claim::default()), |kind| {
             budget.claim_in(shares, kind, shards)
@@ -60,33 +61,36 @@ impl Transaction {
         (self.queue.ends.iter()).scan(0, |start, &end| Some(end - std::mem::replace(start, end)))
     }
 
-    /// For each command that may make a key longer: the bytes of the key's chunk, and about the most that it gains.
-    fn growing_keys(&self, shards: &mut dyn ShardSet, now: Now) -> Vec<(usize, usize)> {
-        let (mut keys, mut growing) = (Keyspace::new(shards, now), Vec::new());
-        let mut has_selected = false;
-        for (spec, args) in self.commands() {
+    /// Whether a command may need memory for a key that exists, such as for its first TTL.
+    fn grows_keys(&self, shards: &mut dyn ShardSet, now: Now) -> bool {
+        let (mut keys, mut has_selected) = (Keyspace::new(shards, now), false);
+        self.commands().any(|(spec, args)| {
             has_selected |= spec.id == CommandId::SELECT;
-            if !spec.flags.contains(Flags::GROWS_KEY) {
-                continue;
-            }
-            let gain = TTL_BYTES + args[2..].iter().map(|arg| arg.len()).sum::<usize>();
-            // A size of its own stands for one that is not known.
-            let unknown = (growing.len(), gain);
-            if has_selected {
-                growing.push(unknown);
-                continue;
-            }
-            let entry = keys.entry(args[1]);
-            let has_ttl = || entry.ms_left().flatten().is_some();
-            match entry.chunk_bytes() {
-                Some(_) if spec.flags.contains(Flags::SETS_TTL) && has_ttl() => {}
-                Some(bytes) => growing.push((bytes, gain)),
-                // An earlier command may have given a key this name.
-                None if !growing.is_empty() => growing.push(unknown),
-                None => {}
-            }
-        }
-        growing
+            let mut grows = || {
+                let ms_left = keys.entry(args[1]).ms_left();
+                ms_left.is_some_and(|ms| ms.is_none() || !spec.flags.contains(Flags::SETS_TTL))
+            };
+            spec.flags.contains(Flags::GROWS_KEY) && (has_selected || grows())
+        })
+    }
+
+    /// The pages that new names and first TTLs need for sizes that are new. It counts only what is certain, since a claim
+    /// that is too high evicts keys, or refuses a transaction that fits.
+    fn new_pages_count(&self, shards: &mut dyn ShardSet, now: Now) -> usize {
+        let mut keys = Keyspace::new(shards, now);
+        let pages = (self.commands())
+            .take_while(|(spec, _)| spec.id != CommandId::SELECT)
+            .filter(|(spec, _)| spec.flags.contains(Flags::GROWS_KEY))
+            .filter_map(|(spec, args)| match spec.id {
+                CommandId::RENAME | CommandId::RENAMENX => keys.new_page_for(args[1], args[2], 0),
+                _ if spec.flags.contains(Flags::SETS_TTL)
+                    && keys.entry(args[1]).ms_left() == Some(None) =>
+                {
+                    keys.new_page_for(args[1], args[1], TTL_BYTES)
+                }
+                _ => None,
+            });
+        BTreeSet::from_iter(pages).len()
     }
 
     fn written_shares(&self, shards: &mut dyn ShardSet) -> ShareSet {

@@ -241,11 +241,6 @@ impl<'s, 'k> Entry<'s, 'k> {
             .unwrap_or(0)
     }
 
-    /// The bytes that move to a new place when it gets a TTL or a longer name; `None` if it is missing.
-    pub fn chunk_bytes(&self) -> Option<usize> {
-        self.shard.cache.chunk_bytes(&self.key, self.now.time)
-    }
-
     /// Sets its deadline, if it exists.
     pub fn set_expiry(&mut self, expiry: Expiry) -> Result<(), CommandError> {
         let event = match expiry {

@@ -268,6 +268,16 @@ impl<'s> Keyspace<'s> {
         self.claim(shares, args.iter().map(|arg| arg.len()))
     }
 
+    /// The shard and the size of a page that is sure to be needed when the item of `from` gets the name `to`, and gains so many
+    /// bytes.
+    pub fn new_page_for(&mut self, from: &[u8], to: &[u8], gain: usize) -> Option<(usize, usize)> {
+        let ((source, from), (target, to)) = (self.shards.place(from), self.shards.place(to));
+        let bytes =
+            (self.shards.at(source.index()).cache).bytes_beside_key(&from, self.now.time)?;
+        let size = (self.shards.at(target.index()).cache).new_chunk_size(&to, bytes + gain)?;
+        Some((target.index(), size))
+    }
+
     /// Gives another key the value and the deadline of `from`, which is deleted if there is an event for its leaving.
     /// False if `from` is missing, or if the other exists and is not to be replaced. `None` after a step of a large
     /// collection: the command must not reply, and is executed again.

@@ -48,18 +48,6 @@ impl Budget {
         bytes + pages_counts.iter().sum::<usize>() * PAGE_BYTES
     }
 
-    /// The most memory that keys need when they become longer. Each is given as the bytes of its chunk, and those that it gains.
-    pub fn bytes_to_grow(&self, mut keys: Vec<(usize, usize)>) -> usize {
-        let (count, grown) = (keys.len(), keys.iter());
-        // A class is up to a sixteenth larger than the one below it.
-        let bytes: usize = grown.map(|(chunk, gain)| gain + (chunk + gain) / 16).sum();
-        keys.sort_unstable();
-        keys.dedup();
-        // The items of one class end up in one of two others.
-        let pages_count = (2 * keys.len()).min(SIZES_COUNT) * self.shards_count();
-        (pages_count.min(count) + bytes / PAGE_BYTES) * PAGE_BYTES
-    }
-
     /// A claim that always succeeds, on the reserve without its margin, and on the whole pages among `bytes` beyond the limit.
     pub(super) fn overdraw(self: &Arc<Self>, bytes: usize, held: &mut dyn Held) -> Claim {
         let credit = bytes - bytes % PAGE_BYTES;
