@@ -601,9 +601,20 @@ def a_member_behind_a_firewall_is_replaced_after_another_failover(context):
 @check(timeout=120, shards=(1,), only="fulmar")
 def a_member_that_opens_no_connection_is_replaced(context):
     """The others still reach it, but it can replicate nothing."""
+    replace_primary_that_opens_no_connection(context, "spread")
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def a_sole_primary_that_opens_no_connection_is_replaced(context):
+    """It needs a connection to only one of the others."""
+    replace_primary_that_opens_no_connection(context, "whole")
+
+
+def replace_primary_that_opens_no_connection(context, layout):
     network = Network()
-    with Cluster(context, 3, network=network, **PROTECTED) as cluster:
-        closed, *rest = cluster.nodes
+    with Cluster(context, 3, network=network, layout=layout, **PROTECTED) as cluster:
+        closed = cluster.owners()[0]
+        rest = [node for node in cluster.nodes if node is not closed]
         [key] = keys_of(cluster, [closed], 1, b"far")
 
         def is_confirmed():

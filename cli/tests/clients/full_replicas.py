@@ -157,6 +157,22 @@ def thousands_of_queues_that_outgrow_the_replica_survive(context):
 
 
 @check(**ONCE)
+def queues_that_shrink_make_room_for_a_thousand_others(context):
+    """The replica is already waiting for as many values as it can when they shrink."""
+    with larger_primary(context) as (_, link, key):
+        shrinking, growing = ([f"{key}:{name}:{number}" for number in range(1_200)] for name in "ab")
+        for some in batches(shrinking):
+            pipeline(link, [("RPUSH", one, *(random.randbytes(100) for _ in range(200))) for one in some])
+        require(link.call("WAIT", 1, 10_000) == 1, "the queues are not confirmed")
+        for some in batches(12 * growing + shrinking):
+            pipeline(link, [("RPUSH", one, job()) for one in some])
+            link.call("WAIT", 1, 10)
+        require(link.call("WAIT", 1, 1000) == 0, "the replica is not full")
+        pipeline(link, [("LTRIM", one, -5, -1) for one in shrinking])
+        wait_until(lambda: link.call("WAIT", 1, 1000) == 1, 60, "the replica catches up")
+
+
+@check(**ONCE)
 def a_replica_catches_up_when_the_queue_fits_again(context):
     """The queue never fits beside its old value."""
     for make_room in (lambda key: ("LTRIM", key, 4_000, -1), lambda key: ("DEL", key + "-other")):

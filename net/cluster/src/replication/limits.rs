@@ -74,7 +74,7 @@ pub const EFFECT_LOG_DIVISOR: usize = 8;
 pub const TRANSFERS_BYTES_MAX: usize = 8 << 20;
 /// Values that a follower waits for from each primary's core; others count as evicted. It remembers as many that came.
 pub const MISSING_KEYS_MAX: usize = 1_024;
-/// Memory for the keys of further values, which it has on flash without their stamps. Beyond it a new session brings their effects again.
+/// Memory for the keys of further values, which it has in an older state or on flash without their stamps. Beyond it a new session brings their effects again.
 pub const QUEUED_BYTES_MAX: usize = 4 << 20;
 /// A follower that loses a value again within this time asks for it no sooner. The wait doubles each time,
 pub const MISSING_RETRY_MS: u64 = 1_000;

@@ -146,7 +146,10 @@ impl Control<'_> {
         };
         let (isolation, topology) = (&mut self.isolation, view.topology());
         isolation.expire(topology, now);
-        (self.shared.detours.unreachable().into_iter()).for_each(|node| isolation.probe(node, now));
+        // The fault may be this node's own. Only probes of all members tell whether it still reaches a quorum.
+        if !self.shared.detours.unreachable().is_empty() {
+            (topology.members().iter()).for_each(|member| isolation.probe(member.id, now));
+        }
         let mut unreachable = Vec::new();
         for (&node, probe) in &mut isolation.probes {
             let is_new = std::mem::take(&mut probe.needs_new_link);

@@ -14,6 +14,9 @@ use crate::replication::{
 };
 use crate::{Bug, Range, Seq, Time};
 
+/// A protected value with no more elements stays for a failover, even if there is no room to note its key.
+const KEPT_ELEMENTS_MAX: usize = 128;
+
 /// The data that entries are applied to.
 pub(in crate::replication) struct ApplyContext<'a> {
     pub(in crate::replication) copies: &'a mut Copies,
@@ -417,8 +420,15 @@ impl Source {
                 self.missing.renew(range, entry.term, key, context.now)
             }
             true => self.missing.want(range, entry.term, key, context.now),
-            // The position waits in any case. So the old value stays for a failover, however many values are awaited.
-            false => self.missing.insist(range, entry.term, key, context.now) || head.is_some(),
+            // The position waits in any case. A large collection whose key is forgotten may hold the memory that the awaited
+            // values need.
+            false => match head {
+                Some(head) => {
+                    self.missing.renew(range, entry.term, key, context.now)
+                        || head.elements_count <= KEPT_ELEMENTS_MAX
+                }
+                None => self.missing.insist(range, entry.term, key, context.now),
+            },
         };
         if is_awaited && head.is_some() && !fits {
             context.copies.note_awaited_value(range);

@@ -9,6 +9,7 @@
 //!
 //! A value that had no room and may not be evicted is missing too, whatever its size. The position waits until it is
 //! stored, however long that takes. Meanwhile the key may have its old value. It is asked for sooner once memory has been freed.
+//! While such values take all places, queued keys get one attempt each: they may have shrunk, and so make the room.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +22,8 @@ use crate::{Range, RangeSet, Term, Time};
 
 /// A value that had no room is asked for early if the room has grown by this fraction.
 const ROOM_GROWTH_DIVISOR: usize = 8;
+/// So many queued keys at a time get an attempt beside the awaited values that have no room.
+const ATTEMPTS_MAX: usize = 64;
 
 /// The keys of one primary's core that are missing, or were lately.
 #[derive(Default)]
@@ -59,6 +62,18 @@ struct Missing {
 }
 
 impl Missing {
+    fn wanted(range: Range, term: Term, wait_ms: u64, now: Time) -> Self {
+        Self {
+            range,
+            term,
+            is_wanted: true,
+            is_lost: false,
+            room_bytes: 0,
+            since: now,
+            wait_ms,
+        }
+    }
+
     fn has_waited(&self, now: Time) -> bool {
         now.ms_since(self.since) >= self.wait_ms
     }
@@ -91,15 +106,7 @@ impl MissingKeys {
             None if has_room => MISSING_RETRY_MS,
             None => return false,
         };
-        let missing = Missing {
-            range,
-            term,
-            is_wanted: true,
-            is_lost: false,
-            room_bytes: 0,
-            since: now,
-            wait_ms,
-        };
+        let missing = Missing::wanted(range, term, wait_ms, now);
         self.arrived.remove(key);
         self.awaited.insert(key.into(), missing);
         true
@@ -148,6 +155,9 @@ impl MissingKeys {
         room_bytes: usize,
         now: Time,
     ) {
+        if self.awaited.len() > MISSING_KEYS_MAX {
+            self.awaited.remove(key);
+        }
         self.insist(range, term, key, now);
         if let Some(missing) = self.awaited.get_mut(key) {
             (missing.is_lost, missing.room_bytes, missing.since) = (true, room_bytes, now);
@@ -194,15 +204,18 @@ impl MissingKeys {
         if let Some(missing) = self.arrived.get_mut(key) {
             (missing.is_wanted, missing.is_lost, missing.since) = (false, false, now);
         }
-        self.await_queued(now);
+        self.await_queued(MISSING_KEYS_MAX, now);
     }
 
-    fn await_queued(&mut self, now: Time) {
-        while self.awaited.len() < MISSING_KEYS_MAX
+    fn await_queued(&mut self, count_max: usize, now: Time) {
+        while self.awaited.len() < count_max
             && let Some(queued) = self.queued.pop_first()
         {
             self.queued_bytes -= bytes_of(&queued);
-            self.want_now(queued.0, queued.1, &queued.2, now);
+            let (range, term, key) = queued;
+            self.arrived.remove(&key);
+            let wanted = Missing::wanted(range, term, MISSING_RETRY_MS, now);
+            self.awaited.entry(key).or_insert(wanted).term = term;
         }
     }
 
@@ -259,7 +272,8 @@ impl MissingKeys {
         });
         self.queued.retain(|one| is_followed(one.0, one.1));
         self.queued_bytes = self.queued.iter().map(bytes_of).sum();
-        self.await_queued(now);
+        let attempts_count = ATTEMPTS_MAX * usize::from(self.lacks_room());
+        self.await_queued(MISSING_KEYS_MAX + attempts_count, now);
         self.arrived.retain(|key, missing| {
             let is_due = missing.is_wanted
                 && missing.has_waited(now)
