@@ -404,6 +404,25 @@ def long_pops_that_were_sent_already_are_refused(context):
     require(flood(context, 3, 128, short_pops_count=20) > 0, "no pop was refused")
 
 
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_bulk_load_holds_up_no_other_client_of_its_node(context):
+    """Its primary is busy, so its commands keep all the room for forwarded ones."""
+    with Cluster(context, 3, max_memory="16MiB") as cluster:
+        gateway, busy, other = cluster.nodes
+        bulk_key, key = cluster.key_of(busy), cluster.key_of(other)
+        with gateway.connect() as loader, gateway.connect() as link, busy.connect() as operator:
+            operator.send(encode("EVAL", "while true do end", 1, bulk_key))
+            time.sleep(0.2)
+            loader.socket.settimeout(1)
+            with contextlib.suppress(TimeoutError):
+                loader.socket.sendall(encode("SET", bulk_key, "x" * 50_000) * 200)
+            time.sleep(0.5)
+            require(link.call("SET", key, 1) == b"OK", "a single command")
+            require(pipeline(link, [("MULTI",), ("INCR", key), ("EXEC",)])[-1] == [2], "a transaction")
+            require(not select.select([loader.socket], [], [], 0)[0], "they have waited for the busy node")
+            busy.kill()
+
+
 if __name__ == "__main__":
     import run
     sys.exit(run.main(module="cluster_memory"))

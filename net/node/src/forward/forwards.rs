@@ -451,8 +451,13 @@ impl Forwards {
 
     /// Whether there is room for `count` further commands of clients.
     pub(crate) fn has_room(&self, count: usize) -> bool {
+        self.has_room_for_first(count) && self.args_bytes < self.args_bytes_max
+    }
+
+    /// The same for a client that has no command under way. Pipelines take the room for arguments as soon as it is free, so it
+    /// could wait for ever. Its command takes memory while it waits, too.
+    pub(crate) fn has_room_for_first(&self, count: usize) -> bool {
         self.count() + count + NODE_REQUESTS_RESERVE <= FORWARDS_MAX
-            && self.args_bytes < self.args_bytes_max
     }
 
     /// Whether there is room for a command that was accepted before. Its arguments exist already, and it must not fail

@@ -65,7 +65,11 @@ impl<'c, 'n> Context<'c, 'n> {
 
     /// Waits until there is room for `count` commands to other nodes.
     pub(super) fn require_room(&mut self, count: usize) -> Attempt {
-        if self.dispatcher.can_forward(count) {
+        let fits_as_first = || {
+            self.output.pending_count() == 0
+                && (self.dispatcher.nodes()).is_some_and(|nodes| nodes.has_room_for_first(count))
+        };
+        if self.dispatcher.can_forward(count) || fits_as_first() {
             return Ok(());
         }
         self.dispatcher.park(self.id);
