@@ -22,6 +22,7 @@ pub(crate) mod fanout;
 pub(crate) mod fiber;
 pub(crate) mod flash;
 pub(crate) mod halt;
+mod handshakes;
 pub(crate) mod held_shards;
 mod leases;
 mod locks;
@@ -101,9 +102,6 @@ use crate::wire::replies::Replies;
 pub(crate) const PENDING_REPLIES_MAX: usize = 128;
 /// The most bytes of replies that wait behind a pending one.
 pub(crate) const BLOCKED_BYTES_MAX: usize = 64 * 1_024;
-
-/// The most steps of TLS handshakes in a turn; each takes up to a millisecond.
-const HANDSHAKES_PER_TURN: u32 = 2;
 
 /// A command on data, as the core that executes it needs it.
 ///
@@ -207,8 +205,7 @@ pub(crate) struct Dispatcher<'n> {
     collected_rooms: collected_room::CollectedRooms,
     /// Only this core serves clients, so no other needs its shard.
     is_only_one: bool,
-    /// The steps of TLS handshakes that are left in this turn.
-    handshakes_left: u32,
+    handshakes: handshakes::Handshakes,
     /// The last turn could not send all writes to copies on other nodes.
     has_unsent_writes: bool,
 }
@@ -277,7 +274,7 @@ impl<'n> Dispatcher<'n> {
             leases: leases::LeaseTraffic::default(),
             hot_key_rps: config.hot_key_rps,
             is_only_one: false,
-            handshakes_left: 0,
+            handshakes: handshakes::Handshakes::default(),
             has_unsent_writes: false,
         }
     }
@@ -363,7 +360,7 @@ impl<'n> Dispatcher<'n> {
     pub(crate) fn start_turn(&mut self) {
         self.clock.read();
         self.begin_slice();
-        self.handshakes_left = HANDSHAKES_PER_TURN;
+        self.handshakes.start_turn(self.clock.now().time);
         self.is_only_one = self.process.serving() == 1;
         if let Some(nodes) = &mut self.nodes {
             self.handle.counters.turn_at.set(self.clock.now().time.0);
@@ -377,9 +374,7 @@ impl<'n> Dispatcher<'n> {
 
     /// Whether a step of a TLS handshake can be done in this turn; this counts it.
     pub(crate) fn takes_handshake(&mut self) -> bool {
-        let has_time = self.handshakes_left > 0;
-        self.handshakes_left -= u32::from(has_time);
-        has_time
+        self.handshakes.take_step()
     }
 
     /// Whether something must be tried again in the next turn.
