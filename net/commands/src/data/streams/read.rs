@@ -457,7 +457,7 @@ impl<'a> Read<'a> {
         self.expect_work(call, &starts)?;
         for (&key, &start) in self.keys.iter().zip(&starts) {
             let Some((mut part, bytes)) = self.choose(call, key, start)? else {
-                // It is no turn of one that waits for the key already.
+                // A blocked client that looks again reports no further miss.
                 if !call.keys.entry(key).mark_used() && call.keys.is_turn(key, KIND) {
                     call.keys.entry(key).report(KeyEvent::KeyMiss);
                 }
