@@ -454,8 +454,8 @@ impl Forwards {
         self.has_room_for_first(count) && self.args_bytes < self.args_bytes_max
     }
 
-    /// The same for a client that has no command under way. Pipelines take the room for arguments as soon as it is free, so it
-    /// could wait for ever. Its command takes memory while it waits, too.
+    /// The same for a short command of a client that has none under way. Pipelines take the room for arguments as soon as it is
+    /// free, so it could wait for ever.
     pub(crate) fn has_room_for_first(&self, count: usize) -> bool {
         self.count() + count + NODE_REQUESTS_RESERVE <= FORWARDS_MAX
     }

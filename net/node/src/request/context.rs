@@ -3,7 +3,7 @@
 use fulmar_cluster::Time;
 use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_protocol::CommandError;
-use fulmar_shard::{Input, Purpose, ShardMask, Transit, ValueSink};
+use fulmar_shard::{Input, Purpose, ShardMask, Transit, UNASKED_BYTES_MAX, ValueSink};
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Event, Halt};
@@ -63,10 +63,16 @@ impl<'c, 'n> Context<'c, 'n> {
         }
     }
 
-    /// Waits until there is room for `count` commands to other nodes.
+    /// Waits until there is room for `count` short commands to other nodes.
     pub(super) fn require_room(&mut self, count: usize) -> Attempt {
+        self.require_room_for(count, 0)
+    }
+
+    /// The same for commands that take so many bytes.
+    pub(super) fn require_room_for(&mut self, count: usize, bytes: usize) -> Attempt {
         let fits_as_first = || {
-            self.output.pending_count() == 0
+            bytes <= UNASKED_BYTES_MAX
+                && self.output.pending_count() == 0
                 && (self.dispatcher.nodes()).is_some_and(|nodes| nodes.has_room_for_first(count))
         };
         if self.dispatcher.can_forward(count) || fits_as_first() {
@@ -152,7 +158,7 @@ impl<'c, 'n> Context<'c, 'n> {
 
     /// Reserves memory for a list of keys that has grown from `before` to `after` bytes, and for its copy in the reply.
     pub(super) fn reserve_list(&mut self, before: usize, after: usize) -> Attempt {
-        if after <= fulmar_shard::UNASKED_BYTES_MAX {
+        if after <= UNASKED_BYTES_MAX {
             return Ok(());
         }
 
