@@ -106,8 +106,11 @@ fn a_scan_goes_through_all_nodes_and_gives_each_key() {
             "{} are twice",
             keys.len() - KEYS
         );
-        // A cursor from before an upgrade begins again.
-        assert_eq!(client.run("SCAN 65535"), client.run("SCAN 0"));
+        // A cursor from before an upgrade begins again. The nodes' keys come in any order.
+        let [old, first] = ["SCAN 65535", "SCAN 0"].map(|scan| {
+            BTreeSet::from_iter(client.run(scan).split([' ', '[', ']']).map(str::to_owned))
+        });
+        assert_eq!(old, first);
     }
     // A cluster client scans each node separately.
     let own = knowing(&cluster, 1).run("SCAN 0 COUNT 10000");
