@@ -75,7 +75,8 @@ def a_long_message_is_not_copied_for_each_reader(context):
         equal(link.ok("EXISTS", "key"), 1, "the key")
         monitor.ok("MONITOR")
         link.ok("EVAL", "return 1", 0, b"\x01" * (10 * MIB))
-        require(monitor.reply().endswith(b'more bytes)"'), "the monitor's line")
+        line = monitor.reply()
+        require(line.endswith(b'more bytes)"') and len(line) < 1.1 * MIB, f"the monitor's line has {len(line)} bytes")
         require_modest_peak(server.pid, "a message")
 
 

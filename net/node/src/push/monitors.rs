@@ -17,7 +17,7 @@ use crate::host::Clocks;
 use crate::locks::lock;
 use crate::users::secrets::hide_secrets;
 
-/// Further arguments are left out. Quoting can make a line four times as long as its command.
+/// The rest of a command is left out once its line has this length.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// The clients that use MONITOR.
@@ -76,8 +76,7 @@ impl Monitors {
                 break;
             }
             line.push_str(" \"");
-            let (shown, rest) = arg.split_at(arg.len().min(LINE_BYTES_MAX));
-            quote(shown, &mut line);
+            let rest = quote(arg, &mut line);
             if !rest.is_empty() {
                 let _ = write!(line, "... ({} more bytes)", rest.len());
             }
@@ -91,9 +90,11 @@ impl Monitors {
     }
 }
 
-/// Quotes bytes as Redis does for people.
-fn quote(bytes: &[u8], out: &mut String) {
-    for &byte in bytes {
+/// Quotes bytes as Redis does for people. Returns those for which the line has no room.
+fn quote<'b>(mut bytes: &'b [u8], out: &mut String) -> &'b [u8] {
+    while out.len() < LINE_BYTES_MAX
+        && let Some(&byte) = bytes.split_off_first()
+    {
         match byte {
             b'\\' | b'"' => out.extend(['\\', char::from(byte)]),
             b'\n' => out.push_str("\\n"),
@@ -105,16 +106,24 @@ fn quote(bytes: &[u8], out: &mut String) {
             _ => write!(out, "\\x{byte:02x}").expect("a String takes any text"),
         }
     }
+    bytes
 }
 
 #[cfg(test)]
 mod tests {
-    use super::quote;
+    use super::{LINE_BYTES_MAX, quote};
 
     #[test]
     fn bytes_are_quoted_as_redis_does() {
         let mut out = String::new();
         quote(b"a b\\\"\n\r\t\x07\x08\0\x7f\xff", &mut out);
         assert_eq!(out, r#"a b\\\"\n\r\t\a\b\x00\x7f\xff"#);
+    }
+
+    #[test]
+    fn the_bound_holds_for_the_quoted_bytes() {
+        let (bytes, mut out) = (vec![1; LINE_BYTES_MAX], String::new());
+        assert_eq!(quote(&bytes, &mut out).len(), LINE_BYTES_MAX / 4 * 3);
+        assert_eq!(out.len(), LINE_BYTES_MAX);
     }
 }
