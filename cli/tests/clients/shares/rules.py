@@ -64,6 +64,18 @@ def commands_outlive_restarts_until_the_file_is_edited(context):
 
 
 @check(timeout=60, **ONCE)
+def save_fails_if_they_cannot_be_written(context):
+    with tempfile.TemporaryDirectory() as folder, context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
+        link.ok("SHARE", "SET", "shop", "DB", 3)
+        file = pathlib.Path(folder, "shares.records")
+        file.unlink()
+        file.mkdir()
+        require("the rules of the shares" in str(reply := link.call("SAVE")), f"SAVE: {reply}")
+        file.rmdir()
+        link.ok("SAVE")
+
+
+@check(timeout=60, **ONCE)
 def a_snapshot_saves_them_again(context):
     with tempfile.TemporaryDirectory() as folder:
         with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
