@@ -419,6 +419,7 @@ def a_bulk_load_holds_up_no_other_client_of_its_node(context):
             time.sleep(0.5)
             require(link.call("SET", key, 1) == b"OK", "a single command")
             require(pipeline(link, [("MULTI",), ("INCR", key), ("EXEC",)])[-1] == [2], "a transaction")
+            require(link.call("SET", key, bytes(500_000)) == b"OK", "a long command")
             require(not select.select([loader.socket], [], [], 0)[0], "they have waited for the busy node")
             busy.kill()
 

@@ -28,8 +28,7 @@ use fulmar_commands::table::{CommandId, Group};
 use fulmar_engine::Intent;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::node::ForwardStatus;
-use fulmar_shard::Database;
-use fulmar_shard::{Budget, Denial, Input};
+use fulmar_shard::{Budget, Database, Denial, Input, UNASKED_BYTES_MAX};
 
 use super::reply_need::ReplyNeed;
 use super::short_replies::ShortReplies;
@@ -451,12 +450,17 @@ impl Forwards {
 
     /// Whether there is room for `count` further commands of clients.
     pub(crate) fn has_room(&self, count: usize) -> bool {
-        self.has_room_for_first(count) && self.args_bytes < self.args_bytes_max
+        self.has_places(count) && self.args_bytes < self.args_bytes_max
     }
 
-    /// The same for a short command of a client that has none under way. Pipelines take the room for arguments as soon as it is
-    /// free, so it could wait for ever.
-    pub(crate) fn has_room_for_first(&self, count: usize) -> bool {
+    /// The same for so many bytes of a client that has no command under way. Pipelines take the room for arguments as soon as it
+    /// is free, so such clients have as much again, and short commands need none.
+    pub(crate) fn has_room_for_first(&self, count: usize, bytes: usize) -> bool {
+        self.has_places(count)
+            && (bytes <= UNASKED_BYTES_MAX || self.args_bytes / 2 < self.args_bytes_max)
+    }
+
+    fn has_places(&self, count: usize) -> bool {
         self.count() + count + NODE_REQUESTS_RESERVE <= FORWARDS_MAX
     }
 

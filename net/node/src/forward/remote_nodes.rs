@@ -341,8 +341,8 @@ impl<'n> RemoteNodes<'n> {
         self.forwards.has_room(count)
     }
 
-    pub(crate) fn has_room_for_first(&self, count: usize) -> bool {
-        self.forwards.has_room_for_first(count)
+    pub(crate) fn has_room_for_first(&self, count: usize, bytes: usize) -> bool {
+        self.forwards.has_room_for_first(count, bytes)
     }
 
     pub(crate) fn has_room_for_request(&self) -> bool {

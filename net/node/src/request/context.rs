@@ -65,15 +65,19 @@ impl<'c, 'n> Context<'c, 'n> {
 
     /// Waits until there is room for `count` short commands to other nodes.
     pub(super) fn require_room(&mut self, count: usize) -> Attempt {
-        self.require_room_for(count, 0)
+        self.require_room_for(count, || 0)
     }
 
     /// The same for commands that take so many bytes.
-    pub(super) fn require_room_for(&mut self, count: usize, bytes: usize) -> Attempt {
+    pub(super) fn require_room_for(
+        &mut self,
+        count: usize,
+        bytes: impl FnOnce() -> usize,
+    ) -> Attempt {
         let fits_as_first = || {
-            bytes <= UNASKED_BYTES_MAX
-                && self.output.pending_count() == 0
-                && (self.dispatcher.nodes()).is_some_and(|nodes| nodes.has_room_for_first(count))
+            self.output.pending_count() == 0
+                && (self.dispatcher.nodes())
+                    .is_some_and(|nodes| nodes.has_room_for_first(count, bytes()))
         };
         if self.dispatcher.can_forward(count) || fits_as_first() {
             return Ok(());

@@ -63,7 +63,7 @@ impl Client {
             self.await_reply_room(context)?;
         }
         self.require_room_for_foreign_keys(context.output)?;
-        context.require_room_for(1, request.bytes_count())?;
+        context.require_room_for(1, || request.bytes_count())?;
         if spec.id == CommandId::DUMP {
             // The replies to an export must evict nothing here either.
             context.dispatcher.process().budget.lend_for_parts();

@@ -72,7 +72,7 @@ impl Client {
             ReplyForm::Part(RespVersion::Resp2),
         );
         if let Owner::Node(node) = owner {
-            context.require_room_for(1, args.iter().map(|arg| arg.len()).sum())?;
+            context.require_room_for(1, || args.iter().map(|arg| arg.len()).sum())?;
             let command = Subcommand {
                 node,
                 id: Some(id),

@@ -214,8 +214,9 @@ impl Gathering {
                 Err(Event::Cluster.into())
             }
             Next::Others => {
-                context
-                    .require_room_for(view.topology().members().len(), self.gather.heap_bytes())?;
+                context.require_room_for(view.topology().members().len(), || {
+                    self.gather.heap_bytes()
+                })?;
                 let only_reads = self.gather.only_reads();
                 while let number = context.dispatcher.next_part()
                     && let Some(part) = self.gather.take_part(number)
