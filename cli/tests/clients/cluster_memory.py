@@ -3,6 +3,7 @@
 import contextlib
 import random
 import select
+import socket
 import sys
 import time
 
@@ -11,7 +12,7 @@ from cluster import Cluster, slot_of
 from cluster_data import by_owner, pipeline, value_of
 from cluster_resync import Memory
 from harness import require, wait_until
-from resp import encode
+from resp import Connection, encode
 
 VALUE_BYTES = 1000
 HIT_RATIO_MIN = 0.98
@@ -402,6 +403,55 @@ def a_pipeline_of_long_pops_waits_for_its_reader(context):
 def long_pops_that_were_sent_already_are_refused(context):
     """After short replies, whole pipelines are at the primary before the first long reply is known."""
     require(flood(context, 3, 128, short_pops_count=20) > 0, "no pop was refused")
+
+
+class NarrowConnection(Connection):
+    """The kernel buffers as little for it as on a real network."""
+
+    def __init__(self, port):
+        self.timeout, self.socket, self.buffer = 30, socket.socket(), bytearray()
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1_400)
+        self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 14)
+        self.socket.settimeout(self.timeout)
+        self.socket.connect(("127.0.0.1", port))
+
+
+@check(timeout=180, shards=(1, 2), only="fulmar", alone=True)
+def a_crowd_that_does_not_read_takes_bounded_memory(context):
+    """Each client alone stays within what any client may leave unread."""
+    pop = encode("LPOP", "jobs")
+    script = encode("EVAL", "return redis.call('LPOP', KEYS[1])", 1, "jobs")
+    for name, request, length, clients_count, depth, gap_seconds in [
+        ("scripts at once", script, 900_000, 300, 1, 0),
+        ("scripts one by one", script, 900_000, 300, 1, 0.004),
+        ("pops with offers", pop, 250_000, 800, 1, 0),
+        ("pipelines of short pops", pop, 15_000, 300, 60, 0),
+    ]:
+        with Cluster(context, 2, max_memory="64MiB", replicas=0, eviction="noeviction") as cluster, contextlib.ExitStack() as stack:
+            owner = cluster.owner_of("jobs")
+            (other,) = set(cluster.nodes) - {owner}
+            direct, plain = (stack.enter_context(node.connect(30)) for node in (owner, other))
+            links = [stack.enter_context(NarrowConnection(other.port)) for _ in range(clients_count)]
+            direct.ok("CONFIG", "SET", "maxmemory", "1gb")
+            tag = cluster.key_of(other)
+            pipeline(plain, [("SET", f"{{{tag}}}{number}", bytes(100_000)) for number in range(700)])
+            for _ in links:
+                direct.ok("RPUSH", "jobs", *[bytes(length)] * depth)
+            for link in links * (depth // 4):
+                link.call("LPOP", "{jobs}none")
+            for link in links:
+                link.send(request * depth)
+                time.sleep(gap_seconds)
+            time.sleep(2.5)
+            excess_mib = (int(other.info("memory")["used_memory"]) >> 20) - 64
+            context.note(f"{name}: {excess_mib} MiB above the limit")
+            require(excess_mib < 80, f"{name}: {excess_mib} MiB above the limit")
+            direct.ok("RPUSH", "{jobs}short", "job")
+            require(plain.call("LPOP", "{jobs}short") == b"job", f"{name}: another client was refused")
+            require(pipeline(plain, [("WATCH", "{jobs}short"), ("MULTI",), ("LLEN", "{jobs}short"), ("EXEC",)])[-1] == [0], f"{name}: a read")
+            refused = [reply for link in links for _ in range(depth) if len(reply := link.frame()) < length]
+            require(all(reply.startswith(b"-OOM") for reply in refused), f"{name}: {set(refused)}")
+            require(direct.call("LLEN", "jobs") == len(refused), f"{name}: a job was lost")
 
 
 @check(timeout=60, shards=(1,), only="fulmar")

@@ -39,7 +39,8 @@ pub enum DatagramKind {
     SavedRanges,
     /// The receiver is to take over from the sole primary of this term.
     Failover,
-    /// The node with this id and incarnation has no room for the replies that it has announced room for until this time.
+    /// The node with this id and incarnation takes back room that it has announced for replies: some of it until the
+    /// first time, and all until the second.
     Revocation,
     /// A node can't connect to some members.
     Unreachable,

@@ -354,6 +354,15 @@ impl Transaction {
             .any(|queued| matches!(queued.spec.scope, Scope::AllShards | Scope::Script))
     }
 
+    /// Whether it both writes and replies with stored data. Its writes would stay if such a reply were refused.
+    pub fn writes_and_reads(&self) -> bool {
+        self.commands()
+            .any(|(spec, _)| spec.is_write() && !crate::guards::is_guard(spec.id))
+            && self
+                .commands()
+                .any(|(spec, args)| spec.replies_with_stored(&args))
+    }
+
     /// Whether a command was refused, so that EXEC will fail.
     pub fn is_aborted(&self) -> bool {
         self.is_aborted

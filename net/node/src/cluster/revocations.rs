@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use fulmar_cluster::{Incarnation, NodeId, Time};
 
 use crate::locks::lock;
+use crate::wire::reply_room::{RevocationKind, RevokedAt};
 
 /// How long another node's revocation is remembered. Its commands from before have been executed or given up by then.
 const KEPT_MS: u64 = 60_000;
@@ -17,33 +18,47 @@ const KEPT_MS: u64 = 60_000;
 /// Times of revocations are by the clock of the node that revokes.
 #[derive(Default)]
 pub(crate) struct Revocations {
-    own_at: AtomicU64,
+    own_long_ms: AtomicU64,
+    own_all_ms: AtomicU64,
     of_others: Mutex<BTreeMap<(NodeId, Incarnation), Heard>>,
     /// Spares the usual command the lock.
     has_others: AtomicBool,
 }
 
 struct Heard {
-    revoked_at: Time,
+    revoked_at: RevokedAt,
     /// By this node's clock.
     heard_at: Time,
 }
 
 impl Revocations {
     /// When this node has last revoked its rooms.
-    pub(crate) fn own_at(&self) -> Option<Time> {
-        Some(Time(self.own_at.load(Relaxed))).filter(|at| at.0 > 0)
+    pub(crate) fn own_at(&self) -> RevokedAt {
+        RevokedAt {
+            long: Time(self.own_long_ms.load(Relaxed)),
+            all: Time(self.own_all_ms.load(Relaxed)),
+        }
     }
 
-    pub(crate) fn revoke_own(&self, now: Time) {
-        self.own_at.fetch_max(now.0, Relaxed);
+    pub(crate) fn revoke_own(&self, kind: RevocationKind, now: Time) {
+        self.own_long_ms.fetch_max(now.0, Relaxed);
+        if kind == RevocationKind::All {
+            self.own_all_ms.fetch_max(now.0, Relaxed);
+        }
     }
 
-    pub(crate) fn insert(&self, sender: (NodeId, Incarnation), revoked_at: Time, now: Time) {
+    pub(crate) fn insert(&self, sender: (NodeId, Incarnation), new: RevokedAt, now: Time) {
         let mut all = lock(&self.of_others);
         // Datagrams may overtake each other.
-        let revoked_at =
-            (all.get(&sender)).map_or(revoked_at, |old| old.revoked_at.max(revoked_at));
+        let old = all.get(&sender).map_or(new, |old| old.revoked_at);
+        let (long, all_at) = (old.long.max(new.long), old.all.max(new.all));
+        // Commands carry only the low bits of the clock, so an old time could pass for a later one.
+        let all_at = if long.ms_since(all_at) < KEPT_MS {
+            all_at
+        } else {
+            Time(0)
+        };
+        let revoked_at = RevokedAt { long, all: all_at };
         let heard = Heard {
             revoked_at,
             heard_at: now,
@@ -54,7 +69,7 @@ impl Revocations {
 
     /// When another node has last revoked its rooms.
     #[inline]
-    pub(crate) fn of(&self, sender: (NodeId, Incarnation)) -> Option<Time> {
+    pub(crate) fn of(&self, sender: (NodeId, Incarnation)) -> Option<RevokedAt> {
         self.has_others.load(Relaxed).then_some(())?;
         Some(lock(&self.of_others).get(&sender)?.revoked_at)
     }
@@ -68,14 +83,20 @@ impl Revocations {
 
 #[cfg(test)]
 mod tests {
-    use super::{Incarnation, KEPT_MS, NodeId, Revocations, Time};
+    use super::{Incarnation, KEPT_MS, NodeId, Revocations, RevokedAt, Time};
 
     #[test]
     fn the_latest_of_each_process_is_kept_for_a_while() {
         let (all, sender) = (Revocations::default(), (NodeId(1), Incarnation(1)));
-        all.insert(sender, Time(900), Time(5));
-        all.insert(sender, Time(800), Time(5));
-        assert_eq!(all.of(sender), Some(Time(900)));
+        let at = |long, all| RevokedAt {
+            long: Time(long),
+            all: Time(all),
+        };
+        all.insert(sender, at(900, 700), Time(5));
+        all.insert(sender, at(800, 0), Time(5));
+        assert_eq!(all.of(sender), Some(at(900, 700)));
+        all.insert(sender, at(700 + KEPT_MS, 700), Time(5));
+        assert_eq!(all.of(sender), Some(at(700 + KEPT_MS, 0)));
         assert_eq!(all.of((NodeId(1), Incarnation(2))), None);
         all.expire(Time(5 + KEPT_MS));
         assert_eq!(all.of(sender), None);

@@ -57,6 +57,7 @@ use crate::host::{DatagramSocket, Descriptor, Disk};
 use crate::link::links::Remote;
 use crate::locks::lock;
 use crate::process::Process;
+use crate::wire::reply_room::RevokedAt;
 
 /// The most messages handled in a turn.
 const MESSAGES_PER_TURN: usize = 64;
@@ -139,7 +140,7 @@ pub(crate) struct Control<'n> {
     has_learners: bool,
     /// When a core noticed that the machine had slept; set until a quorum has answered since.
     woken_at: Option<Time>,
-    announced_revocation: Option<Time>,
+    announced_revocation: RevokedAt,
     /// A share has `CONFIRM replicas`, which older members ignore.
     confirms_too_early: bool,
 }
@@ -196,7 +197,7 @@ impl<'n> Control<'n> {
             left_at: None,
             has_learners: false,
             woken_at: None,
-            announced_revocation: None,
+            announced_revocation: RevokedAt::default(),
             confirms_too_early: false,
         }
     }

@@ -159,8 +159,8 @@ pub(crate) struct Forward {
     pub(crate) reply_need: Option<Box<ReplyNeed>>,
     /// Its client has yet to get earlier replies.
     pub(crate) is_behind_replies: bool,
-    /// Its reply may be longer than it would be after a revocation.
-    pub(super) has_revocable_room: bool,
+    /// The milder kind of revocation would shrink the room for its reply.
+    pub(super) has_long_room: bool,
     /// The user whose rights limit the commands of its scripts; `None`: they are not limited.
     pub(crate) user: Option<Arc<User>>,
     /// It is never sent: if another node gets its keys, its client is redirected.
@@ -309,7 +309,7 @@ impl Forward {
             may_get_offer: false,
             reply_need: None,
             is_behind_replies: false,
-            has_revocable_room: false,
+            has_long_room: false,
             user: None,
             redirection: None,
             write_id: None,

@@ -48,6 +48,8 @@ pub(crate) struct RemoteNodes<'n> {
     paused: Vec<NodeId>,
     /// This core has revoked the node's room for replies, and has yet to wake the control thread.
     has_revoked: bool,
+    /// A write was sent with some room since this core last revoked all.
+    has_announced_room: bool,
     patience: Patience,
     now: Time,
     /// The view or a link has changed, so waiting commands may be sent.
@@ -95,6 +97,7 @@ impl<'n> RemoteNodes<'n> {
             forwards: Forwards::new((shard_bytes / 8).clamp(1 << 20, bytes_max), random),
             paused: Vec::new(),
             has_revoked: false,
+            has_announced_room: false,
             patience: Patience::default(),
             now: Time(0),
             has_changed: false,

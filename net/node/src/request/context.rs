@@ -3,7 +3,9 @@
 use fulmar_cluster::Time;
 use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_protocol::CommandError;
-use fulmar_shard::{Input, Purpose, ShardMask, Transit, UNASKED_BYTES_MAX, ValueSink};
+use fulmar_shard::{
+    Input, LEASED_BYTES_MIN, Purpose, ShardMask, Transit, UNASKED_BYTES_MAX, ValueSink,
+};
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Event, Halt};
@@ -84,6 +86,16 @@ impl<'c, 'n> Context<'c, 'n> {
         }
         self.dispatcher.park(self.id);
         Err(Event::Reply.into())
+    }
+
+    /// Refuses to forward a write that replies with data if the node is flooded, and this client has a part in that.
+    pub(super) fn require_no_flood(&self) -> Attempt {
+        match self.dispatcher.process().budget.is_flooded()
+            && self.output.bytes() > LEASED_BYTES_MIN
+        {
+            true => Err(CommandError::OutOfMemory.into()),
+            false => Ok(()),
+        }
     }
 
     /// Makes room for `bytes` that the connection is about to take in this turn.

@@ -148,6 +148,7 @@ impl Client {
         if pending_count > 0 && (lacks_room || !self.reply_window.is_open(pending_count)) {
             return Err(Event::Reply.into());
         }
+        context.require_no_flood()?;
         // It would be refused now. But a client that does not read would wait for itself.
         if lacks_room
             && self.reply_window.expected_bytes() > SHORT_REPLY_BYTES

@@ -34,7 +34,7 @@ use crate::link::greeting::{AuthenticatedNode, Refusal, Welcome};
 use crate::process::Process;
 use crate::request::{Context, RunningJob};
 use crate::wire::output::Output;
-use crate::wire::reply_room::ReplyRoom;
+use crate::wire::reply_room::{ReplyRoom, RevokedAt};
 
 /// The most frames handled in a turn.
 const FRAMES_PER_TURN: usize = 256;
@@ -148,7 +148,7 @@ impl InboundNodeSession {
     }
 
     /// When the other node has last revoked its room for replies, by its clock.
-    pub(crate) fn revoked_at(&self, process: &Process) -> Option<Time> {
+    pub(crate) fn revoked_at(&self, process: &Process) -> Option<RevokedAt> {
         let Phase::Open(sender) = &self.phase else {
             return None;
         };
@@ -360,8 +360,8 @@ impl InboundNodeSession {
                 self.reply_room = ReplyRoom::of(bytes);
                 None
             }
-            (Frame::ReplyOffer { bytes }, Purpose::Forward) => {
-                self.reply_room = ReplyRoom::offered(bytes);
+            (Frame::ReplyOffer { bytes, ms }, Purpose::Forward) => {
+                self.reply_room = ReplyRoom::offered(bytes, Time(ms));
                 None
             }
             (

@@ -3,13 +3,15 @@
 
 use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::node::{
-    Decoded, Decoder, Encoder, Frame, Goodbye, HelloReply, KEEPS_EARLIER, OutOfStep, Purpose,
+    Decoded, Decoder, Encoder, Frame, Goodbye, HelloReply, KEEPS_EARLIER, OutOfStep, Part, Purpose,
+    Reply,
 };
 use fulmar_shard::Transit;
 
 use super::stop::{Served, Stop, stop_for};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Event, Halt};
+use crate::forward::forwards::RequestId;
 use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::{ConnectionId, Host};
 use crate::link::greeting::{Greeter, Refusal};
@@ -75,12 +77,11 @@ impl OutboundNodeSession {
 
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
         let (id, now, mut consumed) = (context.id, context.dispatcher.now(), 0);
-        context
-            .dispatcher
-            .nodes_mut()
-            .into_iter()
-            .for_each(|nodes| nodes.link_heard(id));
         self.needed_bytes = 0;
+        let flood = context.dispatcher.nodes_mut().and_then(|nodes| {
+            nodes.link_heard(id);
+            nodes.flood(now)
+        });
         for _ in 0..FRAMES_PER_TURN {
             let stop = match self.decoder.decode(&input[consumed..]) {
                 Decoded::Need(bytes) => {
@@ -95,6 +96,17 @@ impl OutboundNodeSession {
                     frame,
                     consumed: used,
                 } => {
+                    if let Some(denial) = flood
+                        && let Frame::Reply(Reply { request, .. })
+                        | Frame::Part(Part {
+                            stream: request, ..
+                        }) = frame
+                        && let Some(nodes) = context.dispatcher.nodes_mut()
+                        && nodes.pauses_in_flood(RequestId(request), denial)
+                    {
+                        let stop = stop_for(Event::Memory, context);
+                        return Served { consumed, stop };
+                    }
                     if let Frame::Part(part) = &frame
                         && let Some(nodes) = context.dispatcher.nodes_mut()
                         && let Some(kind) = nodes.awaiting(part).map(|one| one.kind_of_reply())

@@ -109,6 +109,8 @@ pub enum Frame<'a> {
     ReplyOffer {
         /// What the sender has memory for now.
         bytes: u64,
+        /// When it was sent, by the sender's clock.
+        ms: u64,
     },
     /// The client of a command that has no answer yet has gone.
     Withdraw {
@@ -251,12 +253,12 @@ impl<'a> Frame<'a> {
                     ms,
                 }
             }
-            Kind::Ping
-            | Kind::Pong
-            | Kind::Clock
-            | Kind::Relay
-            | Kind::ReplyRoom
-            | Kind::ReplyOffer => {
+            Kind::ReplyOffer => {
+                let [bytes, ms] = [body.array()?, body.array()?].map(u64::from_le_bytes);
+                body.finish()?;
+                Self::ReplyOffer { bytes, ms }
+            }
+            Kind::Ping | Kind::Pong | Kind::Clock | Kind::Relay | Kind::ReplyRoom => {
                 let number = u64::from_le_bytes(body.array()?);
                 body.finish()?;
                 match kind {
@@ -264,7 +266,6 @@ impl<'a> Frame<'a> {
                     Kind::Pong => Self::Pong { nonce: number },
                     Kind::Relay => Self::Relay { node: number },
                     Kind::ReplyRoom => Self::ReplyRoom { bytes: number },
-                    Kind::ReplyOffer => Self::ReplyOffer { bytes: number },
                     _ => Self::Clock { ms: number },
                 }
             }

@@ -121,40 +121,37 @@ impl<'o> Encoder<'o> {
 
     /// Asks whether the other side is alive.
     pub fn ping(&mut self, nonce: u64) {
-        self.number(Kind::Ping, Flags::NONE, nonce);
+        self.numbers(Kind::Ping, Flags::NONE, [nonce]);
     }
 
     /// Answers a Ping.
     pub fn pong(&mut self, nonce: u64) {
-        self.number(Kind::Pong, Flags::NONE, nonce);
+        self.numbers(Kind::Pong, Flags::NONE, [nonce]);
     }
 
     /// Asks for a connection to another node.
     pub fn relay(&mut self, node: u64) {
-        self.number(Kind::Relay, Flags::NONE, node);
+        self.numbers(Kind::Relay, Flags::NONE, [node]);
     }
 
     /// The time at which the following Batch is sent, by this node's clock.
     pub fn clock(&mut self, ms: u64) {
-        self.number(Kind::Clock, Flags::SKIPPABLE, ms);
+        self.numbers(Kind::Clock, Flags::SKIPPABLE, [ms]);
     }
 
     /// How long the reply to the next command may be, if that is a write.
     pub fn reply_room(&mut self, bytes: u64) {
-        self.number(Kind::ReplyRoom, Flags::SKIPPABLE, bytes);
+        self.numbers(Kind::ReplyRoom, Flags::SKIPPABLE, [bytes]);
     }
 
-    /// The same for a command that can be sent again with more room.
-    pub fn reply_offer(&mut self, bytes: u64) {
-        self.number(Kind::ReplyOffer, Flags::NONE, bytes);
+    /// The same for a command that can be sent again with more room. It is sent at `ms`.
+    pub fn reply_offer(&mut self, bytes: u64, ms: u64) {
+        self.numbers(Kind::ReplyOffer, Flags::NONE, [bytes, ms]);
     }
 
     /// The same as [`reply_room`](Self::reply_room), but only `least_bytes` once this node revokes what it has announced until `ms`.
     pub fn revocable_room(&mut self, bytes: u64, least_bytes: u64, ms: u64) {
-        let mut draft = Draft::new(self.out);
-        let body = [bytes, least_bytes, ms].map(u64::to_le_bytes);
-        draft.out.extend_from_slice(body.as_flattened());
-        draft.finish(Kind::RevocableRoom, Flags::NONE, 0);
+        self.numbers(Kind::RevocableRoom, Flags::NONE, [bytes, least_bytes, ms]);
     }
 
     /// The client of the command `request` has gone.
@@ -164,9 +161,11 @@ impl<'o> Encoder<'o> {
         draft.finish(Kind::Withdraw, Flags::SKIPPABLE, 0);
     }
 
-    fn number(&mut self, kind: Kind, flags: Flags, number: u64) {
+    fn numbers<const N: usize>(&mut self, kind: Kind, flags: Flags, numbers: [u64; N]) {
         let mut draft = Draft::new(self.out);
-        draft.out.extend_from_slice(&number.to_le_bytes());
+        draft
+            .out
+            .extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
         draft.finish(kind, flags, 0);
     }
 

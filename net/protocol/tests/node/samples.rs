@@ -37,7 +37,7 @@ pub(crate) enum Sample {
     Pong(u64),
     Clock(u64),
     ReplyRoom(u64),
-    ReplyOffer(u64),
+    ReplyOffer([u64; 2]),
     Withdraw(u32),
     RevocableRoom([u64; 3]),
     Relay(u64),
@@ -69,7 +69,7 @@ impl Sample {
             Self::Pong(nonce) => encoder.pong(*nonce),
             Self::Clock(ms) => encoder.clock(*ms),
             Self::ReplyRoom(bytes) => encoder.reply_room(*bytes),
-            Self::ReplyOffer(bytes) => encoder.reply_offer(*bytes),
+            Self::ReplyOffer([bytes, ms]) => encoder.reply_offer(*bytes, *ms),
             Self::Withdraw(request) => encoder.withdraw(*request),
             Self::RevocableRoom([bytes, least_bytes, ms]) => {
                 encoder.revocable_room(*bytes, *least_bytes, *ms);
@@ -112,7 +112,7 @@ impl Sample {
             Frame::Pong { nonce } => Self::Pong(*nonce),
             Frame::Clock { ms } => Self::Clock(*ms),
             Frame::ReplyRoom { bytes } => Self::ReplyRoom(*bytes),
-            Frame::ReplyOffer { bytes } => Self::ReplyOffer(*bytes),
+            Frame::ReplyOffer { bytes, ms } => Self::ReplyOffer([*bytes, *ms]),
             Frame::Withdraw { request } => Self::Withdraw(*request),
             Frame::RevocableRoom {
                 bytes,
@@ -309,7 +309,7 @@ fn greeting() -> impl Strategy<Value = Sample> {
         any::<u64>().prop_map(Sample::Pong),
         any::<u64>().prop_map(Sample::Clock),
         any::<u64>().prop_map(Sample::ReplyRoom),
-        any::<u64>().prop_map(Sample::ReplyOffer),
+        any::<[u64; 2]>().prop_map(Sample::ReplyOffer),
         any::<u32>().prop_map(Sample::Withdraw),
         any::<[u64; 3]>().prop_map(Sample::RevocableRoom),
         any::<u64>().prop_map(Sample::Relay),

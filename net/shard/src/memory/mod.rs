@@ -73,6 +73,8 @@ pub struct Budget {
     starving_at: AtomicU64,
     /// Since when no link has found room for the reply to a write; `u64::MAX` if the last one has.
     links_paused_at: AtomicU64,
+    /// Since when they wait before any reply: `u64::MAX` if they don't, and 0 if that was in vain.
+    flood_began_at: AtomicU64,
     /// When a read last went on although there was no memory for its leases.
     leased_late_at: AtomicU64,
     /// When the oldest of the reads that have asked since then began to wait.
@@ -127,6 +129,7 @@ impl Budget {
             clients: Mutex::default(),
             starving_at: AtomicU64::new(0),
             links_paused_at: AtomicU64::new(u64::MAX),
+            flood_began_at: AtomicU64::new(u64::MAX),
             leases_awaited_until: AtomicU64::new(0),
             leased_late_at: AtomicU64::new(0),
             late_read_since: AtomicU64::new(u64::MAX),

@@ -16,7 +16,9 @@ mod reserve;
 
 /// Buffers may take this much for which the items have not made room yet. It is a part of the process's fixed base.
 pub const OVERDRAFT_BYTES_MAX: usize = 8 << 20;
-/// For so little they never do, or a full server would evict for a client that only connects and reads.
+/// With this much, slow clients are disconnected.
+const LARGE_OVERDRAFT_BYTES: usize = 2 * OVERDRAFT_BYTES_MAX;
+/// For so little the items never make room, or a full server would evict for a client that only connects and reads.
 const IGNORED_OVERDRAFT_BYTES: usize = 2 * PAGE_BYTES;
 /// Shards in a [burst](super::bursts) may owe so much of the base beside the buffers.
 pub(super) const BURST_DEBT_BYTES_MAX: usize = 4 << 20;
@@ -285,12 +287,13 @@ impl Budget {
         (self.obtainable_bytes(0).max(0).unsigned_abs() / 2).max(SHORT_REPLY_BYTES)
     }
 
-    /// Whether clients hold all that the replies to forwarded writes may have. The links' own buffers are no reason, since a
-    /// pause does not free them.
+    /// Whether clients hold all that the replies to forwarded writes may have. Short of a flood, the links' own buffers
+    /// are no reason, since a pause does not free them.
     #[inline]
     pub fn lacks_reply_room(&self) -> bool {
         self.in_transit_bytes() > self.unread_bytes_max()
             && self.unreserved_reply_room() <= SHORT_REPLY_BYTES
+            || self.is_flooded()
     }
 
     /// Whether a forwarded write may go on waiting for that to end.
@@ -305,7 +308,10 @@ impl Budget {
 
     /// How long the reply to a forwarded pop may be without a reservation.
     pub fn reply_offer(&self) -> usize {
-        (self.reply_room() / OFFER_DIVISOR).max(OFFER_BYTES_MIN)
+        match self.is_flooded() {
+            true => 0,
+            false => (self.reply_room() / OFFER_DIVISOR).max(OFFER_BYTES_MIN),
+        }
     }
 
     /// Reserves the memory for a longer one, whose command has waited for that this long.
@@ -440,7 +446,7 @@ impl Budget {
     /// Whether the buffers take more than they may for long. `is_shrinking`: the items are still making room.
     pub fn are_buffers_large(&self, is_shrinking: bool) -> bool {
         self.buffers_bytes() > self.limit() / 2
-            || self.overdraft_bytes() > 2 * OVERDRAFT_BYTES_MAX && !is_shrinking
+            || self.overdraft_bytes() > LARGE_OVERDRAFT_BYTES && !is_shrinking
     }
 
     /// Whether clients that make no progress keep memory from others: in buffers, or as leases.

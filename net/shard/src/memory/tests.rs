@@ -10,6 +10,26 @@ impl Held for Cache {
 }
 
 #[test]
+fn a_flood_begins_with_a_pause_and_ends_with_its_replies() {
+    let budget = Budget::new(8 << 20, 1, Eviction::Never);
+    let [mut commands, mut replies] =
+        [Account::Commands, Account::Messages].map(|one| Charge::new(one, &budget));
+    commands.set(40 << 20);
+    assert_eq!(budget.pace_replies(Time(1_000)), Ok(()));
+    for began_ms in [2_000, 3_000] {
+        replies.set(30 << 20);
+        let paces = [0, 199, 200].map(|ms| budget.pace_replies(Time(began_ms + ms)));
+        assert_eq!(paces, [Denial::Wait, Denial::Wait, Denial::Refuse].map(Err));
+        assert!(!budget.is_flooded() && budget.reply_offer() > 0);
+        budget.note_flooded();
+        assert!(budget.lacks_reply_room() && budget.reply_offer() == 0);
+        replies.set(0);
+        assert!(!budget.is_flooded());
+        assert_eq!(budget.pace_replies(Time(began_ms + 300)), Ok(()));
+    }
+}
+
+#[test]
 fn the_room_for_a_reply_includes_what_a_volatile_policy_may_evict() {
     let room_with = |expiry| {
         let mut config = Config::new(8 << 20, KeyHasher::new([1, 2, 3, 4]));

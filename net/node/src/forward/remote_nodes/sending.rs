@@ -16,6 +16,7 @@ use crate::forward::forwards::{Failure, Forward, Redirection, RequestId};
 use crate::forward::frames::encode;
 use crate::host::ConnectionId;
 use crate::link::links::Remote;
+use crate::wire::reply_room::RevocationKind;
 
 impl RemoteNodes<'_> {
     pub(super) fn send_or_keep(&mut self, forward: Box<Forward>) {
@@ -54,8 +55,8 @@ impl RemoteNodes<'_> {
             }
             return Some(forward);
         };
-        forward.has_revocable_room = forward.args.with_argv(|argv| {
-            let is_revocable = announce_room(&forward, argv.args, budget, level, now, writer);
+        let revocation = forward.args.with_argv(|argv| {
+            let revocation = announce_room(&forward, argv.args, budget, level, now, writer);
             match &forward.user {
                 None => encode(writer, id.0, &head, argv.args),
                 Some(user) => encode(
@@ -65,8 +66,10 @@ impl RemoteNodes<'_> {
                     &[&[AS_USER, user.name()], argv.args].concat(),
                 ),
             }
-            is_revocable
+            revocation
         });
+        forward.has_long_room = revocation == Some(RevocationKind::Long);
+        self.has_announced_room |= revocation.is_some();
         forward.turn = None;
         self.forwards.put(id, forward, self.epoch());
         None

@@ -411,6 +411,10 @@ impl Client {
         let Some(watched) = watched else {
             return Ok(None);
         };
+        // Otherwise some nodes would refuse their parts, and others would not.
+        if context.dispatcher.process().budget.is_flooded() && transaction.writes_and_reads() {
+            return Err(CommandError::OutOfMemory.into());
+        }
         let view = context.dispatcher.view();
         let (view, host) = (
             view.ok_or(CommandError::ClusterDown)?,

@@ -38,7 +38,7 @@ use crate::request::{Client, Context, Origin, Request, Stage};
 use crate::session::stop::{Stop, stop_for};
 use crate::shards::contenders::Contender;
 use crate::wire::form::with_sink;
-use crate::wire::reply_room::ReplyRoom;
+use crate::wire::reply_room::{ReplyRoom, RevocationKind};
 use crate::wire::translate::append_reply;
 
 /// The most commands that can arrive in several frames at the same time.
@@ -58,6 +58,10 @@ pub(super) struct ForwardedCommand {
     room: ReplyRoom,
     /// Its sender has less room than it had announced.
     is_revoked: bool,
+    /// It has none even for a short reply.
+    is_unwanted: bool,
+    /// It has taken a step, and may hold locks.
+    has_begun: bool,
     /// Its client has gone during CLIENT PAUSE.
     is_withdrawn: bool,
 }
@@ -90,6 +94,8 @@ impl InboundNodeSession {
             head: forward.head,
             room: self.reply_room,
             is_revoked: false,
+            is_unwanted: false,
+            has_begun: false,
             is_withdrawn: false,
         };
         let mut slices = Slices::new();
@@ -206,6 +212,8 @@ impl InboundNodeSession {
             head: assembly.head,
             room: std::mem::replace(&mut self.reply_room, ReplyRoom::UNLIMITED),
             is_revoked: false,
+            is_unwanted: false,
+            has_begun: false,
             is_withdrawn: false,
         };
         match assembly.refusal {
@@ -345,6 +353,7 @@ impl InboundNodeSession {
             }
             command.state = State::Waiting;
         }
+        command.head.has_begun |= command.state.is_busy();
         // It runs unsplit. Otherwise a pipeline on the same keys would advance by one command in each pass over the queue.
         self.client.aborts_count = u8::MAX;
         let connection = std::mem::replace(&mut context.contender, command.contender);
@@ -375,8 +384,11 @@ impl InboundNodeSession {
         {
             return Err(Stop::Close);
         }
-        forwarded.is_revoked |=
-            (forwarded.room).follow(|| self.revoked_at(context.dispatcher.process()));
+        let is_behind_replies = forwarded.room.is_behind_replies();
+        let revocation = (forwarded.room).follow(|| self.revoked_at(context.dispatcher.process()));
+        forwarded.is_revoked |= revocation.is_some();
+        // One short reply for each client is bearable, but not a pipeline of them.
+        forwarded.is_unwanted |= is_behind_replies && revocation == Some(RevocationKind::All);
         let (epoch, serving) = (context.dispatcher.epoch(), serving(context));
         let sent_in = Epoch(forwarded.head.fence.epoch);
         match self.dispatch(forwarded, args, context) {
@@ -676,8 +688,10 @@ impl InboundNodeSession {
                 .find(number.into(), "SELECT")?,
         };
         if let Some(commands) = decode_transaction(args) {
-            // Otherwise its first writes could stay although a later reply is refused.
-            if forwarded.is_revoked && commands.iter().any(|args| returns_data(args)) {
+            let transaction =
+                Transaction::of(commands.into_iter(), context.dispatcher.placement())?;
+            if (forwarded.is_revoked || forwarded.room.is_empty()) && transaction.writes_and_reads()
+            {
                 return Err(fulmar_protocol::CommandError::OutOfMemory.into());
             }
             // An earlier release also sends commands that change their client.
@@ -685,9 +699,11 @@ impl InboundNodeSession {
             client.stand_in(origin, false, user);
             (client.state.write_id, client.state.database) = (write_id, database);
             client.state.is_no_touch = options.is_untouched;
-            client.transaction =
-                Transaction::of(commands.into_iter(), context.dispatcher.placement())?;
+            client.transaction = transaction;
             return client.attempt(&mut Request::exec(chains, forwarded.form()), context);
+        }
+        if forwarded.is_unwanted && !forwarded.has_begun {
+            return Err(fulmar_protocol::CommandError::OutOfMemory.into());
         }
         let known = context.dispatcher.prefetched.zip(args.get(1));
         let first = known.and_then(|(known, arg)| known.is(arg).then(|| known.placed(arg)));
@@ -752,8 +768,4 @@ fn require_serving(context: &Context<'_, '_>) -> Attempt {
 fn serving(context: &Context<'_, '_>) -> Serving {
     let nodes = context.dispatcher.nodes();
     nodes.map_or(Serving::Outside, |nodes| nodes.shared().serving())
-}
-
-fn returns_data(args: &[&[u8]]) -> bool {
-    lookup(args).is_ok_and(|spec| spec.returns_data(args))
 }

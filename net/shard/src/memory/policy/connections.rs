@@ -6,8 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use fulmar_engine::{Cache, ShareId, Time};
 
 use super::{
-    CLIENTS_BASE_BYTES_PER_SHARD, Denial, Input, OVERDRAFT_BYTES_MAX, Purpose, STARVING_MS,
-    TURN_MS, UNASKED_BYTES_MAX, VALUE_WAIT_MS_MAX, WAIT_MS_MAX, WIDE_VALUE_BYTES,
+    CLIENTS_BASE_BYTES_PER_SHARD, Denial, Input, LARGE_OVERDRAFT_BYTES, OVERDRAFT_BYTES_MAX,
+    Purpose, STARVING_MS, TURN_MS, UNASKED_BYTES_MAX, VALUE_WAIT_MS_MAX, WAIT_MS_MAX,
+    WIDE_VALUE_BYTES,
 };
 use crate::memory::{Account, Budget, Charge, Held, Shortage, Transit};
 
@@ -107,6 +108,49 @@ impl Budget {
             ..TURN_MS => Err(Denial::Wait),
             _ => Err(Denial::Refuse),
         }
+    }
+
+    /// Whether a link takes any reply. Each client may leave a short one unread, but a crowd of them has to stop somewhere.
+    ///
+    /// # Errors
+    /// It is to wait; or the links have waited in vain.
+    pub fn pace_replies(&self, now: Time) -> Result<(), Denial> {
+        if !self.are_buffers_at_bound() {
+            if self.flood_began_at.load(Relaxed) != u64::MAX {
+                self.flood_began_at.store(u64::MAX, Relaxed);
+            }
+            return Ok(());
+        }
+        match now
+            .0
+            .saturating_sub(self.flood_began_at.fetch_min(now.0, Relaxed))
+        {
+            ..TURN_MS => Err(Denial::Wait),
+            _ => Err(Denial::Refuse),
+        }
+    }
+
+    /// A link can wait no longer.
+    pub fn note_flooded(&self) {
+        self.flood_began_at.store(0, Relaxed);
+    }
+
+    /// Whether forwarded writes get room only for the replies that are never refused.
+    #[inline]
+    pub fn is_flooded(&self) -> bool {
+        self.flood_began_at.load(Relaxed) == 0 && self.are_buffers_at_bound()
+    }
+
+    /// Whether buffers take so much that each client has been disconnected that may be, and replies have a part in that.
+    fn are_buffers_at_bound(&self) -> bool {
+        let (loan, replies) = (
+            self.loan_bytes_max(),
+            [Account::Connections, Account::Messages],
+        );
+        let bytes_max = loan + LARGE_OVERDRAFT_BYTES;
+        let is_over = self.buffers_bytes() > self.buffers_bytes_max() + bytes_max
+            || self.uncovered_bytes() > bytes_max && !self.can_cover_buffers();
+        is_over && replies.map(|one| self.bytes_of(one)).iter().sum::<usize>() > loan
     }
 
     /// While much is in transit, clients take turns: if all went on, none might get to its end.
