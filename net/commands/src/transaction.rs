@@ -357,7 +357,7 @@ impl Transaction {
     /// Whether it both writes and replies with stored data. Its writes would stay if such a reply were refused.
     pub fn writes_and_reads(&self) -> bool {
         self.commands()
-            .any(|(spec, _)| spec.is_write() && !crate::guards::is_guard(spec.id))
+            .any(|(spec, _)| spec.is_write() && !is_guard(spec.id))
             && self
                 .commands()
                 .any(|(spec, args)| spec.replies_with_stored(&args))

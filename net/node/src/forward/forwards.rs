@@ -63,6 +63,8 @@ const PAUSED_MS_MAX: u64 = 1_000;
 /// something changes.
 const RETRY_MS_MIN: u64 = 20;
 const RETRY_MS_MAX: u64 = 50;
+/// How long a command waits for the first room before it may use the second. Otherwise both would be taken by whoever is fastest.
+const SECOND_ROOM_MS: u64 = 100;
 /// The most allocations of finished commands that are kept for later ones.
 const SPARE_MAX: usize = 1_024;
 /// For each place. So many time-outs in a row take longer than a silent link lasts.
@@ -172,6 +174,8 @@ pub(crate) struct Forward {
     pub(crate) was_in_branch: bool,
     /// Only a minority has said that an earlier attempt was not executed. For a read: that of a later write of its key.
     is_cancelled_in_branch: bool,
+    /// The first room for arguments was full when it came.
+    is_in_second_room: bool,
     hops: u8,
     deadline: Time,
     /// It does not expire before this either, since its node or this core was busy.
@@ -275,8 +279,8 @@ pub(crate) struct Forwards {
     failed: Vec<(ConnectionId, NodeId, Time)>,
     /// Bytes of incomplete replies.
     replies_bytes: usize,
-    /// Bytes of the arguments of all commands, and the limit beyond which no further commands are accepted.
-    args_bytes: usize,
+    /// Bytes of the arguments of all commands in each of the two rooms, and the limit of each.
+    args_bytes: [usize; 2],
     args_bytes_max: usize,
 }
 
@@ -316,6 +320,7 @@ impl Forward {
             sent_at: now,
             was_in_branch: false,
             is_cancelled_in_branch: false,
+            is_in_second_room: false,
             hops: 1,
             deadline: now.plus_ms(FORWARD_MS_MAX),
             busy_until: now,
@@ -437,7 +442,7 @@ impl Forwards {
             kept: BTreeSet::new(),
             failed: Vec::new(),
             replies_bytes: 0,
-            args_bytes: 0,
+            args_bytes: [0; 2],
             args_bytes_max,
             counts: ForwardCounts::default(),
         }
@@ -445,19 +450,20 @@ impl Forwards {
 
     /// The memory of arguments and incomplete replies.
     pub(crate) fn heap_bytes(&self) -> usize {
-        self.args_bytes + self.replies_bytes
+        self.args_bytes[0] + self.args_bytes[1] + self.replies_bytes
     }
 
     /// Whether there is room for `count` further commands of clients.
     pub(crate) fn has_room(&self, count: usize) -> bool {
-        self.has_places(count) && self.args_bytes < self.args_bytes_max
+        self.has_places(count) && self.args_bytes[0] < self.args_bytes_max
     }
 
     /// The same for so many bytes of a client that has no command under way. Pipelines take the room for arguments as soon as it
-    /// is free, so such clients have as much again, and short commands need none.
-    pub(crate) fn has_room_for_first(&self, count: usize, bytes: usize) -> bool {
-        self.has_places(count)
-            && (bytes <= UNASKED_BYTES_MAX || self.args_bytes / 2 < self.args_bytes_max)
+    /// is free. So such a client's short command needs none, and a long one gets a second room after a while.
+    pub(crate) fn has_room_for_first(&self, count: usize, bytes: usize, waited_ms: u64) -> bool {
+        let has_second_room =
+            waited_ms >= SECOND_ROOM_MS && self.args_bytes[1] < self.args_bytes_max;
+        self.has_places(count) && (bytes <= UNASKED_BYTES_MAX || has_second_room)
     }
 
     fn has_places(&self, count: usize) -> bool {
@@ -489,13 +495,18 @@ impl Forwards {
     }
 
     /// Counts a command that is about to be sent, or to wait, for the first time.
-    pub(crate) fn enter(&mut self, forward: &Forward) {
-        self.args_bytes += forward.args.heap_bytes();
+    pub(crate) fn enter(&mut self, forward: &mut Forward) {
+        forward.is_in_second_room = self.args_bytes[0] >= self.args_bytes_max;
+        self.args_bytes[usize::from(forward.is_in_second_room)] += forward.args.heap_bytes();
+    }
+
+    fn free_room(&mut self, forward: &Forward) {
+        self.args_bytes[usize::from(forward.is_in_second_room)] -= forward.args.heap_bytes();
     }
 
     /// Removes a finished command and reports its result.
     fn leave(&mut self, forward: &Forward, reply: Reply) {
-        self.args_bytes -= forward.args.heap_bytes();
+        self.free_room(forward);
         match forward.is_inquiry() {
             true => self.answer_inquiry(forward, reply),
             false => self.filled.push(Filled {

@@ -344,8 +344,14 @@ impl<'n> RemoteNodes<'n> {
         self.forwards.has_room(count)
     }
 
-    pub(crate) fn has_room_for_first(&self, count: usize, bytes: usize) -> bool {
-        self.forwards.has_room_for_first(count, bytes)
+    pub(crate) fn has_room_for_first(
+        &self,
+        client: ConnectionId,
+        count: usize,
+        bytes: usize,
+    ) -> bool {
+        let waited_ms = self.now.ms_since(self.waits_since(client));
+        self.forwards.has_room_for_first(count, bytes, waited_ms)
     }
 
     pub(crate) fn has_room_for_request(&self) -> bool {
@@ -365,7 +371,7 @@ impl<'n> RemoteNodes<'n> {
         forward.is_idempotent |=
             self.shared().config.repeats_writes && self.format_level() < FormatLevel::RECEIPTS;
         self.keep_within_budget(&mut forward);
-        self.forwards.enter(&forward);
+        self.forwards.enter(&mut forward);
         let is_heard = || self.view().is_some_and(|view| view.is_heard(forward.node));
         if self
             .patience
@@ -404,7 +410,7 @@ impl<'n> RemoteNodes<'n> {
     pub(crate) fn keep(&mut self, mut forward: Box<Forward>) {
         self.keep_within_budget(&mut forward);
         let has_room = self.forwards.has_room_to_keep();
-        self.forwards.enter(&forward);
+        self.forwards.enter(&mut forward);
         if has_room {
             self.forwards.retry_later(forward, self.now);
         } else {

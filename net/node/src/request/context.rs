@@ -79,7 +79,7 @@ impl<'c, 'n> Context<'c, 'n> {
         let fits_as_first = || {
             self.output.pending_count() == 0
                 && (self.dispatcher.nodes())
-                    .is_some_and(|nodes| nodes.has_room_for_first(count, bytes()))
+                    .is_some_and(|nodes| nodes.has_room_for_first(self.id, count, bytes()))
         };
         if self.dispatcher.can_forward(count) || fits_as_first() {
             return Ok(());

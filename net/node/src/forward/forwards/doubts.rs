@@ -293,7 +293,7 @@ impl Forwards {
             form: ReplyForm::Part(RespVersion::Resp2),
             ..write.destination
         };
-        let inquiry = Forward::new(
+        let mut inquiry = Forward::new(
             destination,
             CommandId::RECEIPT,
             args,
@@ -302,7 +302,7 @@ impl Forwards {
             Some(Range::of(key)),
             now,
         );
-        self.enter(&inquiry);
+        self.enter(&mut inquiry);
         self.retry_later(
             Box::new(Forward {
                 deadline,

@@ -111,7 +111,7 @@ impl Forwards {
 
     /// Removes a command whose reply has been passed on.
     fn recycle(&mut self, forward: Box<Forward>) {
-        self.args_bytes -= forward.args.heap_bytes();
+        self.free_room(&forward);
         if self.spare.len() < SPARE_MAX
             && forward.args.is_inline()
             && forward.reply.capacity() == 0

@@ -213,7 +213,7 @@ impl Forwards {
     pub(crate) fn hand_back(&mut self, mut forward: Box<Forward>) {
         // It reserves for itself here, which must not count twice.
         forward.reply_need = None;
-        self.args_bytes -= forward.args.heap_bytes();
+        self.free_room(&forward);
         self.filled.push(Filled {
             destination: forward.destination,
             reply: Reply::Returned(forward),
@@ -278,7 +278,10 @@ impl Forwards {
             .chain(self.doubts.writes())
             .chain(self.combining.unsent())
             .map(|one| one.args.heap_bytes());
-        assert_eq!(self.args_bytes, args_bytes.sum::<usize>());
+        assert_eq!(
+            self.args_bytes[0] + self.args_bytes[1],
+            args_bytes.sum::<usize>()
+        );
     }
 
     /// Gives up the commands whose deadline is over.

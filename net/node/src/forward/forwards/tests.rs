@@ -37,8 +37,8 @@ fn forward(part: usize, is_idempotent: bool) -> Box<Forward> {
     ))
 }
 
-fn insert(forwards: &mut Forwards, forward: Box<Forward>) -> RequestId {
-    forwards.enter(&forward);
+fn insert(forwards: &mut Forwards, mut forward: Box<Forward>) -> RequestId {
+    forwards.enter(&mut forward);
     put(forwards, forward, 5)
 }
 
@@ -194,7 +194,7 @@ fn arguments_take_so_much_memory_until_their_commands_are_over() {
         forwards.hand_back(again);
     }
     forwards.expire(Time(FORWARD_MS_MAX));
-    assert_eq!((forwards.args_bytes, forwards.count()), (0, 0));
+    assert_eq!((forwards.args_bytes, forwards.count()), ([0; 2], 0));
 }
 
 #[test]
@@ -465,7 +465,7 @@ fn with_a_write_in_doubt() -> Forwards {
         Some(CommandId::named("incr")),
         Pending::of(&[b"INCR", b"key"]),
     );
-    forwards.enter(&write);
+    forwards.enter(&mut write);
     let id = forwards.reserve();
     forwards.name_write(id, &mut write, Time(0));
     forwards.put(id, write, Epoch(5));
@@ -526,6 +526,23 @@ fn commands_for_a_stalled_node_leave_room_to_keep_accepted_ones() {
         }
         assert!(forwards.has_room_to_keep());
     }
+}
+
+#[test]
+fn commands_in_the_second_room_take_nothing_from_pipelines() {
+    let (mut forwards, long) = (Forwards::new(1_000, 0), super::UNASKED_BYTES_MAX + 1);
+    let [first, _] = [true, false].map(|has_room| {
+        assert_eq!(forwards.has_room(1), has_room);
+        assert!(
+            !forwards.has_room_for_first(1, long, 0) && forwards.has_room_for_first(1, long, 100)
+        );
+        let mut forward = forward(0, true);
+        forward.args = Pending::of(&[b"GET", &vec![0; long]]);
+        insert(&mut forwards, forward)
+    });
+    assert!(!forwards.has_room_for_first(1, long, 100) && forwards.has_room_for_first(1, 1, 0));
+    forwards.fail_at(first);
+    assert!(forwards.has_room(1));
 }
 
 #[test]
