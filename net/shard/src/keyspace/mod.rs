@@ -414,7 +414,7 @@ impl<'s> Keyspace<'s> {
             && value.saved_bytes() == 0
             && !value.is_on_flash();
         let writes = if frees_as_much {
-            Writes::Moving(2 * value.len())
+            Writes::Exceeding(2 * value.len())
         } else {
             Writes::Storing(value.len())
         };

@@ -129,7 +129,7 @@ pub enum Writes {
     Admitted,
     /// They move a value, whose old place is freed at once, or they bring back what a restart must not lose. They get
     /// the whole pages among this many bytes beyond the limit, and are never refused.
-    Moving(usize),
+    Exceeding(usize),
 }
 
 impl Writes {
@@ -138,7 +138,7 @@ impl Writes {
         match self {
             Self::Storing(bytes) => Some((bytes, 2)),
             Self::Freeing(bytes) | Self::Growing(bytes) => Some((bytes, 3)),
-            Self::Draining | Self::Admitted | Self::Moving(_) => None,
+            Self::Draining | Self::Admitted | Self::Exceeding(_) => None,
         }
     }
 }

@@ -408,8 +408,8 @@ mod tests {
                 .take_while(|_| supply.take(PAGE_BYTES, Need::LastResort) > 0)
                 .count()
         };
-        let outer = claim(0, Writes::Moving(8 * PAGE_BYTES));
-        let inner = claim(0, Writes::Moving(2 * PAGE_BYTES));
+        let outer = claim(0, Writes::Exceeding(8 * PAGE_BYTES));
+        let inner = claim(0, Writes::Exceeding(2 * PAGE_BYTES));
         let other = claim(1, Writes::Admitted);
         assert_eq!(take_pages(0, 3), 3);
         drop(inner);
@@ -433,7 +433,7 @@ mod tests {
             let budget = Arc::clone(&budget);
             ShardSupply { budget, place }.take(PAGE_BYTES, Need::LastResort) > 0
         };
-        let moving = claim(0, Writes::Moving(8 * PAGE_BYTES));
+        let moving = claim(0, Writes::Exceeding(8 * PAGE_BYTES));
         let other = claim(1, Writes::Admitted);
         assert_eq!((0..99).take_while(|_| take_page(1)).count(), 16);
         for _ in 0..4 {

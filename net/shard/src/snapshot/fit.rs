@@ -166,7 +166,7 @@ impl Shard {
     pub fn loading_writes(&self, budget: &Budget) -> Writes {
         let is_only_pass = self.fit.is_beside_clients && budget.needs_claims();
         match (self.fit.is_tight || is_only_pass) && self.has_former_room() {
-            true => Writes::Moving(budget.restart_credit()),
+            true => Writes::Exceeding(budget.restart_credit()),
             false => Writes::Admitted,
         }
     }

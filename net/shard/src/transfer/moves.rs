@@ -59,7 +59,7 @@ pub(crate) fn move_in_pieces(
     shard.undo_log.save_value(&shard.cache, &from.1, now.time);
     // With that no piece can fail. Little of it is used, since the source gives back as much as the target takes.
     let (claim, available) = (
-        budget.claim(Writes::Moving(bytes_max), shards),
+        budget.claim(Writes::Exceeding(bytes_max), shards),
         budget.available(),
     );
     let exceeded = shards.at(target).cache.exceed_maximums(true);
@@ -141,7 +141,7 @@ pub(crate) fn move_string(
         return Ok(false);
     };
     // With that no allocation can fail.
-    let claim = budget.claim(Writes::Moving(bytes_max), shards);
+    let claim = budget.claim(Writes::Exceeding(bytes_max), shards);
     let exceeded = shards.at(target).cache.exceed_maximums(true);
     let mut filled = Ok(());
     if !stays {

@@ -23,7 +23,7 @@ impl Shard {
         let (log, mut result) = (std::mem::take(&mut self.undo_log), Ok(()));
         let bytes = STORED_FACTOR * log.bytes_count + NEW_PAGES_BYTES;
         let _claim =
-            (self.budget.clone()).and_then(|budget| budget.claim(Writes::Moving(bytes), self));
+            (self.budget.clone()).and_then(|budget| budget.claim(Writes::Exceeding(bytes), self));
         self.begin_command(now);
         let exceeded = self.cache.exceed_maximums(true);
         self.swap_back(log.origins, now);
@@ -115,7 +115,7 @@ impl Shard {
         value.truncate(len);
         // The new value is stored before the old one is freed.
         let _claim =
-            (self.budget.clone()).and_then(|budget| budget.claim(Writes::Moving(2 * len), self));
+            (self.budget.clone()).and_then(|budget| budget.claim(Writes::Exceeding(2 * len), self));
         Entry::new(self, key, now).store_item(Content::Bytes(&value), kept, EVENT)
     }
 }

@@ -27,7 +27,7 @@ impl Budget {
         held: &mut dyn Held,
     ) -> Option<Claim> {
         match writes {
-            Writes::Moving(bytes) => Some(self.overdraw(bytes, held)),
+            Writes::Exceeding(bytes) => Some(self.overdraw(bytes, held)),
             Writes::Draining => Some(self.overdraw(0, held)),
             Writes::Admitted => Some(self.claim_all(held)),
             // The second is so within a transaction or a script.
