@@ -226,38 +226,10 @@ impl<'s> Keyspace<'s> {
         self.shards.note_shortage();
     }
 
-    /// Makes sure that the writes that follow don't fail for lack of memory, if they are to these shares and their arguments
-    /// have these lengths.
+    /// Makes sure that the writes of a command with these arguments to these keys don't fail for lack of memory.
     ///
     /// # Errors
     /// They might.
-    #[inline]
-    pub fn claim(
-        &mut self,
-        shares: ShareSet,
-        lengths: impl Iterator<Item = usize>,
-    ) -> Result<Claim, CommandError> {
-        let Some(budget) = self
-            .shards
-            .budget()
-            .filter(|budget| budget.may_refuse(shares))
-            .cloned()
-        else {
-            return Ok(Claim::default());
-        };
-        budget
-            .claim_in(
-                shares,
-                Writes::Storing(budget.bytes_to_store(lengths)),
-                self.shards,
-            )
-            .ok_or(CommandError::OutOfMemory)
-    }
-
-    /// The same for a command with these arguments that writes to these keys.
-    ///
-    /// # Errors
-    /// As `claim`.
     #[inline]
     pub fn claim_for<'k>(
         &mut self,
@@ -265,7 +237,17 @@ impl<'s> Keyspace<'s> {
         args: &[&[u8]],
     ) -> Result<Claim, CommandError> {
         let shares = self.shards.shares_of(&mut keys.into_iter());
-        self.claim(shares, args.iter().map(|arg| arg.len()))
+        let Some(budget) = self
+            .shards
+            .budget()
+            .filter(|one| one.may_refuse(shares))
+            .cloned()
+        else {
+            return Ok(Claim::default());
+        };
+        let bytes = budget.bytes_to_store(args.iter().map(|arg| arg.len()));
+        (budget.claim_in(shares, Writes::Storing(bytes), self.shards))
+            .ok_or(CommandError::OutOfMemory)
     }
 
     /// The shard and the size of a page that is sure to be needed when the item of `from` gets the name `to`, and gains so many
