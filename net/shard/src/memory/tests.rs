@@ -223,6 +223,25 @@ fn a_link_waits_a_moment_for_the_disk() {
 }
 
 #[test]
+fn the_replies_behind_a_refused_one_do_not_wait_in_turn() {
+    let budget = Budget::new(64 << 20, 1, Eviction::Lru);
+    let (mut unread, mut link) = (Transit::default(), Transit::default());
+    unread.set(17 << 20, &budget);
+    let mut charge = Charge::new(Account::Connections, &budget);
+    let waits = [0, 200, 201, 399, 400].map(|ms| {
+        budget.admit(
+            Input::ReadReply,
+            1,
+            &mut charge,
+            &mut link,
+            &mut (),
+            Time(ms),
+        ) == Err(Denial::Wait)
+    });
+    assert_eq!(waits, [true, false, false, false, true]);
+}
+
+#[test]
 fn a_full_node_admits_some_clients_and_keeps_the_place_of_one_that_leaves() {
     let budget = Budget::new(64 << 20, 1, Eviction::Never);
     let mut clients = Vec::from_iter((0..8).map(|_| budget.admit_client(1 << 20)));

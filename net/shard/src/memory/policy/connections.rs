@@ -82,7 +82,16 @@ impl Budget {
                 .or(Err(Denial::Refuse));
         }
         self.starving_at.store(now.0, Relaxed);
-        Err(self.wait(transit, TURN_MS, now))
+        // Otherwise each of the replies behind a refused one would stop the link for as long again.
+        if kind != Input::WriteReply && now.0 < self.links_refuse_until.load(Relaxed) {
+            transit.end_wait();
+            return Err(Denial::Refuse);
+        }
+        let denial = self.wait(transit, TURN_MS, now);
+        if denial == Denial::Refuse {
+            self.links_refuse_until.store(now.0 + TURN_MS, Relaxed);
+        }
+        Err(denial)
     }
 
     /// Whether a link takes the next part of a write's reply, or lets earlier replies leave first.
