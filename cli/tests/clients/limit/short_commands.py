@@ -8,7 +8,7 @@ import time
 from checks import check
 from cluster import Cluster
 from cluster_data import is_error
-from harness import require, rss_bytes, status_field, wait_until
+from harness import metric, require, rss_bytes, status_field, wait_until
 from keeping.data import send_all
 from redis_py import equal
 from resp import Connection, encode
@@ -202,6 +202,7 @@ def names_patterns_and_watched_keys_are_counted(context):
         require_counted(15, "the patterns are counted")
         watcher.ok("WATCH", *(f"{number:015000}" for number in range(400)))
         require_counted(21, "the watched keys are counted")
+        require(metric(server, "memory_used_bytes") > 21 * 10**6, "the metric leaves them out")
 
 
 @check(timeout=60, **ONCE)

@@ -265,6 +265,11 @@ pub(crate) fn render(process: &Process, user: Option<&User>) -> String {
         stats.pages_total += bytes / fulmar_engine::limits::PAGE_BYTES as u64;
         left_bytes -= bytes;
     }
+    // So are the buffers.
+    let (charged_bytes, count) = (process.budget.charged_bytes() as u64, cores.len() as u64);
+    for (core, (_, stats)) in (0..).zip(&mut cores) {
+        stats.reserved_bytes += (charged_bytes + core) / count;
+    }
     for (name, help, read) in TOTALS {
         let family = Total::<Core>::default();
         for (core, (handle, stats)) in (0..).zip(&cores) {
