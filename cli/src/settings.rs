@@ -262,7 +262,7 @@ pub(crate) struct Settings {
     /// [default: 300, plus --snapshot-every, plus twice the time that saving takes; no limit for protected keys]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_MAX_AGE")]
     snapshot_max_age: Option<u32>,
-    /// Serve clients while the snapshot loads; not for cluster nodes. Reading an evictable key that is not loaded yet is a miss; the most recently used keys load first
+    /// Serve clients while the snapshot loads, unless all keys may be protected; not for cluster nodes. Reading an evictable key that is not loaded yet is a miss; the most recently used keys load first
     #[arg(
         long,
         env = "FULMAR_SERVE_WHILE_LOADING",

@@ -41,13 +41,13 @@ pub(crate) struct Rule {
     /// Memory guaranteed to the share on each node, such as 30% or 512MiB. Units are those of CONFIG SET: mb is binary, m decimal
     #[arg(long, value_name = "SIZE")]
     min: Option<OsString>,
-    /// Maximum memory that the share may use on each node, written like --min. With --policy noeviction or a volatile policy, it defaults to --min
+    /// Maximum memory that the share may use on each node, written like --min. Under noeviction or a volatile policy, even if that is the node's, it defaults to --min
     #[arg(long, value_name = "SIZE")]
     max: Option<OsString>,
     /// Eviction policy of the share, such as noeviction; auto is not allowed [default: the node's policy]
     #[arg(long)]
     policy: Option<OsString>,
-    /// With 'replicas', delay replies for the share's keys until replicas have the writes, so that no failover can undo those writes
+    /// With 'replicas', delay replies for the share's keys until replicas have the writes, so that no failover undoes them while a complete copy survives
     #[arg(long, value_name = "WHO")]
     confirm: Option<OsString>,
     #[command(flatten)]

@@ -65,7 +65,7 @@ enum Command {
     Rebalance {
         #[command(flatten)]
         target: Target,
-        /// Maximum number of ranges that each node receives at a time; with this flag, each core sends at most 32 MiB/s
+        /// Slow the moves down: each core sends at most 32 MiB/s. In the layout spread, each node also receives at most N ranges at a time
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         limit: Option<u16>,
         /// Finish the moves in progress, but start no new ones, not even to replace lost replicas; run again without --cancel to resume

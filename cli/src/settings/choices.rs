@@ -28,7 +28,7 @@ impl From<LayoutName> for Layout {
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum MinorityMode {
-    /// Keep serving, and take over the ranges of unreachable nodes
+    /// Keep serving, and take over the ranges of unreachable nodes. In the layout whole, this needs a complete copy on this side of the partition
     Serve,
     /// Refuse writes, and serve reads only of keys whose primary is on this side of the partition
     Refuse,
@@ -38,7 +38,7 @@ pub(super) enum MinorityMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum UnansweredWrites {
-    /// Tell the client that the outcome is unknown. A plain SET, MSET or SETRANGE is still resent, and may take effect twice
+    /// Tell the client that the outcome is unknown. Writes such as a plain SET or MSET are still resent, and may take effect twice
     Error,
     /// Resend any write to the new primary, so it may take effect twice
     Repeat,

@@ -58,7 +58,7 @@ pub(super) fn counters(disk: &DiskCounts, stats: &FlashStats) -> Figures<11> {
         ),
         (
             "skipped",
-            "Values evicted instead of moved to flash, because the disk or its write limit allowed no more writes",
+            "Values evicted instead of moved to flash, usually because the disk or its write limit allowed no more writes",
             stats.skipped,
         ),
         ("read_bytes", "Bytes read from flash", disk.read_bytes),
