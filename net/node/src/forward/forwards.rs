@@ -390,7 +390,7 @@ impl Forward {
     pub(crate) fn kind_of_reply(&self) -> Input {
         match self.id.map(CommandId::spec) {
             _ if self.may_write() && !self.only_reads => Input::WriteReply,
-            Some(spec) if spec.has_one_key && spec.group == Group::String => Input::NodeData,
+            Some(spec) if spec.has_one_key && spec.group == Group::String => Input::StringReply,
             _ => Input::ReadReply,
         }
     }

@@ -75,8 +75,8 @@ pub struct Budget {
     links_paused_at: AtomicU64,
     /// Since when they wait before any reply: `u64::MAX` if they don't, and 0 if that was in vain.
     flood_began_at: AtomicU64,
-    /// Until then no link waits for the memory of a read or a command, since one has just waited in vain.
-    links_refuse_until: AtomicU64,
+    /// Until then no link waits for the memory of a read's reply, since one has just waited in vain.
+    reads_refused_until: AtomicU64,
     /// When a read last went on although there was no memory for its leases.
     leased_late_at: AtomicU64,
     /// When the oldest of the reads that have asked since then began to wait.
@@ -132,7 +132,7 @@ impl Budget {
             starving_at: AtomicU64::new(0),
             links_paused_at: AtomicU64::new(u64::MAX),
             flood_began_at: AtomicU64::new(u64::MAX),
-            links_refuse_until: AtomicU64::new(0),
+            reads_refused_until: AtomicU64::new(0),
             leases_awaited_until: AtomicU64::new(0),
             leased_late_at: AtomicU64::new(0),
             late_read_since: AtomicU64::new(u64::MAX),

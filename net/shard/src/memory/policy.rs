@@ -104,9 +104,11 @@ impl Purpose {
 pub enum Input {
     /// A client's long command.
     Command,
-    /// From another node: a command, a message, or one stored string.
+    /// From another node: a command or a message.
     NodeData,
-    /// Another node's reply to a read.
+    /// Another node's reply with one stored string, which evicts like a write.
+    StringReply,
+    /// Its reply to any other read.
     ReadReply,
     /// Another node's reply to a write.
     WriteReply,

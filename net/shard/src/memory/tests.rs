@@ -239,6 +239,9 @@ fn the_replies_behind_a_refused_one_do_not_wait_in_turn() {
         ) == Err(Denial::Wait)
     });
     assert_eq!(waits, [true, false, false, false, true]);
+    let mut admit = |kind, ms| budget.admit(kind, 1, &mut charge, &mut link, &mut (), Time(ms));
+    assert_eq!(admit(Input::StringReply, 600), Err(Denial::Refuse));
+    assert_eq!(admit(Input::NodeData, 601), Err(Denial::Wait));
 }
 
 #[test]

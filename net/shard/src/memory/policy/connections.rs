@@ -65,10 +65,12 @@ impl Budget {
             _ if !has_waited && self.is_ahead_of_flash(held) => {
                 return Err(self.wait(transit, TURN_MS, now));
             }
-            Input::NodeData | Input::ReadReply if self.in_transit_bytes() > self.limit() / 4 => {
+            Input::NodeData | Input::StringReply | Input::ReadReply
+                if self.in_transit_bytes() > self.limit() / 4 =>
+            {
                 Err(Shortage::Full)
             }
-            Input::NodeData => charge.reserve(bytes, Purpose::Work, held),
+            Input::NodeData | Input::StringReply => charge.reserve(bytes, Purpose::Work, held),
             Input::ReadReply | Input::WriteReply => charge.reserve(bytes, Purpose::ReplyPart, held),
         };
         if reserved.is_ok() {
@@ -82,14 +84,18 @@ impl Budget {
                 .or(Err(Denial::Refuse));
         }
         self.starving_at.store(now.0, Relaxed);
+        if !matches!(kind, Input::StringReply | Input::ReadReply) || reserved != Err(Shortage::Full)
+        {
+            return Err(self.wait(transit, TURN_MS, now));
+        }
         // Otherwise each of the replies behind a refused one would stop the link for as long again.
-        if kind != Input::WriteReply && now.0 < self.links_refuse_until.load(Relaxed) {
+        if now.0 < self.reads_refused_until.load(Relaxed) {
             transit.end_wait();
             return Err(Denial::Refuse);
         }
         let denial = self.wait(transit, TURN_MS, now);
         if denial == Denial::Refuse {
-            self.links_refuse_until.store(now.0 + TURN_MS, Relaxed);
+            self.reads_refused_until.store(now.0 + TURN_MS, Relaxed);
         }
         Err(denial)
     }
