@@ -410,7 +410,9 @@ impl Blocked {
             client.waiter = None;
             return attempt;
         };
-        context.require_no_flood()?;
+        if spec.is_write() {
+            context.require_no_flood()?;
+        }
         context.require_room(1)?;
         if let Some(need) = &mut self.reply_need {
             let (budget, now) = (&context.dispatcher.process().budget, context.now());
