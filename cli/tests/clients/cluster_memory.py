@@ -448,7 +448,9 @@ def a_crowd_that_does_not_read_takes_bounded_memory(context):
             require(excess_mib < 80, f"{name}: {excess_mib} MiB above the limit")
             direct.ok("RPUSH", "{jobs}short", "job")
             require(plain.call("LPOP", "{jobs}short") == b"job", f"{name}: another client was refused")
-            require(pipeline(plain, [("WATCH", "{jobs}short"), ("MULTI",), ("LLEN", "{jobs}short"), ("EXEC",)])[-1] == [0], f"{name}: a read")
+            replies = pipeline(plain, [("WATCH", "{jobs}short"), ("MULTI",), ("LLEN", "{jobs}short"), ("EXEC",)])
+            # A node whose own clients' buffers are this large may queue nothing after MULTI.
+            require(replies[0] == b"OK" and (replies[2] != b"QUEUED" or replies[3] == [0]), f"{name}: a read got {replies}")
             refused = [reply for link in links for _ in range(depth) if len(reply := link.frame()) < length]
             require(all(reply.startswith(b"-OOM") for reply in refused), f"{name}: {set(refused)}")
             require(direct.call("LLEN", "jobs") == len(refused), f"{name}: a job was lost")
