@@ -63,7 +63,8 @@ const PAUSED_MS_MAX: u64 = 1_000;
 /// something changes.
 const RETRY_MS_MIN: u64 = 20;
 const RETRY_MS_MAX: u64 = 50;
-/// How long a command waits for the first room before it may use the second. Otherwise both would be taken by whoever is fastest.
+/// The memory for arguments is split into two rooms, and a command may use the second only after waiting this long for the
+/// first. Otherwise the fastest clients would take both.
 const SECOND_ROOM_MS: u64 = 100;
 /// The most allocations of finished commands that are kept for later ones.
 const SPARE_MAX: usize = 1_024;

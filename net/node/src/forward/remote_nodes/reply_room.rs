@@ -4,7 +4,7 @@
 //! 1. announce   each write tells its owner how long a reply fits here
 //! 2. pause      while earlier replies are unread, the link is not read, so that the owner stops. This delays all its clients
 //! 3. revoke     if the pause does not help, the owners refuse long replies to all writes that were sent so far
-//! 4. stop       if many short replies still flood the node, the owners refuse those writes whatever their replies
+//! 4. stop       if many short replies still flood the node, no room is left to any write, and pipelined ones are refused
 //! ```
 
 use fulmar_cluster::{FormatLevel, NodeId, Time};
