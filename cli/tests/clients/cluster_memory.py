@@ -9,7 +9,7 @@ import time
 
 from checks import check
 from cluster import Cluster, slot_of
-from cluster_data import by_owner, pipeline, value_of
+from cluster_data import by_owner, is_error, pipeline, value_of
 from cluster_resync import Memory
 from harness import require, wait_until
 from resp import Connection, encode
@@ -450,7 +450,7 @@ def a_crowd_that_does_not_read_takes_bounded_memory(context):
             require(plain.call("LPOP", "{jobs}short") == b"job", f"{name}: another client was refused")
             replies = pipeline(plain, [("WATCH", "{jobs}short"), ("MULTI",), ("LLEN", "{jobs}short"), ("EXEC",)])
             # A node whose own clients' buffers are this large may queue nothing after MULTI.
-            require(replies[0] == b"OK" and (replies[2] != b"QUEUED" or replies[3] == [0]), f"{name}: a read got {replies}")
+            require(replies[0] == b"OK" and (is_error(replies[2], "OOM") or replies[3] == [0]), f"{name}: a read got {replies}")
             refused = [reply for link in links for _ in range(depth) if len(reply := link.frame()) < length]
             require(all(reply.startswith(b"-OOM") for reply in refused), f"{name}: {set(refused)}")
             require(direct.call("LLEN", "jobs") == len(refused), f"{name}: a job was lost")
