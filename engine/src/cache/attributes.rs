@@ -6,7 +6,7 @@
 //! ```text
 //! fresh --deadline, with a grace time--> hidden --its end--> gone
 //! ```
-//! To all other calls a hidden item is absent. Reads leave it alone, and writes remove it.
+//! To all other calls a hidden item is absent. Reads leave it alone, and so do writes that fail. Other writes remove it.
 
 use crate::attributes::{Attributes, Version};
 use crate::cache::Cache;
@@ -37,7 +37,7 @@ impl Cache {
     /// As [`set`](Self::set), with attributes. With a deadline in the past, what is left of the grace time begins.
     ///
     /// # Errors
-    /// See [`StoreError`]; a live item stays as it was.
+    /// See [`StoreError`]; the key keeps what it had.
     pub fn set_with(
         &mut self,
         key: &Key<'_>,
@@ -47,11 +47,13 @@ impl Cache {
         now: Time,
     ) -> Result<(), StoreError> {
         self.check_lengths(key, value.len())?;
-        let old = self.find_or_expire(key, now);
+        let (old, replaced) = self.find_replaced(key, now);
         match self.resolve_with(expiry, old, &mut attributes) {
-            Resolved::Deadline(deadline) => self.store_with(key, old, value, deadline, &attributes),
+            Resolved::Deadline(deadline) => {
+                self.store_with(key, replaced, value, deadline, &attributes)
+            }
             Resolved::Past => {
-                self.delete_found(key, old);
+                self.delete(key, now);
                 Ok(())
             }
         }

@@ -249,7 +249,7 @@ impl Cache {
             self.chain_free(chain);
             return Err(error);
         }
-        let old = self.find_or_expire(key, now);
+        let (old, _) = self.find_replaced(key, now);
         match self.resolve_with(expiry, old, &mut attributes) {
             Resolved::Deadline(deadline) => {
                 self.note_string(key, chain.len());
@@ -261,7 +261,7 @@ impl Cache {
             }
             Resolved::Past => {
                 self.chain_free(chain);
-                self.delete_found(key, old);
+                self.delete(key, now);
             }
         }
         Ok(())

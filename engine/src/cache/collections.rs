@@ -82,10 +82,10 @@ impl Cache {
         let (has_changed, earliest) = (editor.has_changed, editor.earliest);
         self.long_reads.watch(None);
         // A hidden item gives way only to a change.
-        if has_changed && found != old {
-            self.find_or_expire(key, now);
-        }
+        let replaces_hidden =
+            has_changed && found != old && self.find_replaced(key, now).1.is_some();
         match content {
+            content if replaces_hidden => self.store_content(key, content, deadline)?,
             Content::Tree(item) if was_tree => self.close_tree(key, item, has_changed),
             Content::Packed(buffer) => {
                 // An attempt to make it a tree may have moved or evicted the item.
@@ -298,7 +298,7 @@ impl Cache {
         now: Time,
     ) -> Result<bool, StoreError> {
         self.check_lengths(to, 0)?;
-        self.find_or_expire(to, now);
+        self.find_replaced(to, now);
         let found = self.find_or_expire(from, now);
         let share = self.share_of(to);
         let Some(source) =
@@ -361,7 +361,7 @@ impl Cache {
         expiry: Expiry,
         now: Time,
     ) -> Result<(), StoreError> {
-        let old = self.find_or_expire(key, now);
+        let (old, _) = self.find_replaced(key, now);
         let is_whole = draft.flushes_count == self.flushes_count;
         let checked = match is_whole {
             true => self.check_lengths(key, 0),
@@ -377,7 +377,7 @@ impl Cache {
             return Ok(());
         }
         self.draft_free(draft);
-        checked.map(|()| self.delete_found(key, old))
+        checked.map(|()| _ = self.delete(key, now))
     }
 
     /// Gives a draft's memory back.

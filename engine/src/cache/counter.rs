@@ -16,7 +16,7 @@ impl Cache {
     /// # Errors
     /// See [`IncrError`]; the key keeps what it had.
     pub fn incr(&mut self, key: &Key<'_>, delta: i64, now: Time) -> Result<i64, IncrError> {
-        let old = self.find_or_expire(key, now);
+        let (old, replaced) = self.find_replaced(key, now);
         let current = match old {
             None => 0,
             Some(handle) => {
@@ -37,8 +37,8 @@ impl Cache {
         match self.attributes_after_edit(old) {
             Attributes {
                 client_flags: 0, ..
-            } => self.store(key, old, text, deadline)?,
-            attributes => self.store_with(key, old, text, deadline, &attributes)?,
+            } => self.store(key, replaced, text, deadline)?,
+            attributes => self.store_with(key, replaced, text, deadline, &attributes)?,
         }
         Ok(sum)
     }

@@ -70,7 +70,7 @@ impl Cache {
     }
 
     fn find_string(&mut self, key: &Key<'_>, now: Time) -> Result<Option<Handle>, StoreError> {
-        match self.find_or_expire(key, now) {
+        match self.find_replaced(key, now).0 {
             Some(old) if !self.item(old).is_string() => Err(StoreError::WrongType),
             old => Ok(old),
         }
@@ -158,7 +158,10 @@ impl Cache {
             }
             let value_at = layout.value_at();
             write(self.slab.bytes_mut(handle, value_at, layout.inline_len));
-            result = self.publish(key, handle, old, deadline).map(|()| handle);
+            let replaced = old.or_else(|| self.find(key));
+            result = self
+                .publish(key, handle, replaced, deadline)
+                .map(|()| handle);
         }
         if let Some(old) = old {
             self.unpin_item(old);

@@ -282,7 +282,7 @@ impl Cache {
         Some(handle)
     }
 
-    /// The same for a write, which needs the key's place: a hidden item is removed, too.
+    /// The same for a deletion: a hidden item is removed, too.
     #[inline(always)]
     pub(super) fn find_or_expire(&mut self, key: &Key<'_>, now: Time) -> Option<Handle> {
         let now = self.observe(now);
@@ -292,6 +292,21 @@ impl Cache {
             return None;
         }
         Some(handle)
+    }
+
+    /// For a write: the key's live item, and the item that the write replaces. The latter may be hidden, and stays
+    /// in case the write fails.
+    #[inline(always)]
+    pub(super) fn find_replaced(
+        &mut self,
+        key: &Key<'_>,
+        now: Time,
+    ) -> (Option<Handle>, Option<Handle>) {
+        let now = self.observe(now);
+        match self.find(key) {
+            Some(handle) if !self.is_live_at(handle, now) => (None, self.find_hidden(key, handle)),
+            found => (found, found),
+        }
     }
 
     #[cold]
@@ -308,10 +323,16 @@ impl Cache {
         }
     }
 
+    /// What is left of an item that is not live, once it has expired if that is due.
+    #[cold]
+    fn find_hidden(&mut self, key: &Key<'_>, handle: Handle) -> Option<Handle> {
+        self.expire_by(key, handle, self.latest);
+        self.find(key)
+    }
+
     #[cold]
     fn reclaim_found(&mut self, key: &Key<'_>, handle: Handle) {
-        self.expire_by(key, handle, self.latest);
-        if let Some(hidden) = self.find(key) {
+        if let Some(hidden) = self.find_hidden(key, handle) {
             self.remove(key, hidden);
         }
     }

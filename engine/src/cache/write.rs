@@ -34,11 +34,11 @@ impl Cache {
         now: Time,
     ) -> Result<(), StoreError> {
         self.check_lengths(key, value.len())?;
-        let old = self.find_or_expire(key, now);
+        let (old, replaced) = self.find_replaced(key, now);
         match self.resolve(expiry, old) {
-            Resolved::Deadline(deadline) => self.store(key, old, value, deadline),
+            Resolved::Deadline(deadline) => self.store(key, replaced, value, deadline),
             Resolved::Past => {
-                self.delete_found(key, old);
+                self.delete(key, now);
                 Ok(())
             }
         }
@@ -102,7 +102,7 @@ impl Cache {
         }
     }
 
-    /// Stores a value of checked length in place of `old`, the key's live item.
+    /// Stores a value of checked length in place of `old`, the key's live or hidden item.
     #[inline(always)]
     pub(super) fn store(
         &mut self,

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::attributes::{Attributes, Freshness, Version};
 use crate::cache::Cache;
+use crate::collection::CollectionType;
 use crate::config::Config;
+use crate::eviction::Eviction;
 use crate::item::Item;
 use crate::key::{Database, Key, KeyHasher};
 use crate::time::{Expiry, Time};
@@ -70,6 +72,61 @@ fn an_edit_keeps_only_the_flags() {
             edit(&mut cache, &key);
             let left = cache.peek(&key, NOW).expect("live").attributes();
             assert_eq!(left, Attributes::with_flags(attributes.client_flags));
+            cache.check_integrity();
+        }
+    }
+}
+
+#[test]
+fn a_stale_value_gives_way_only_to_a_write_that_succeeds() {
+    type Write = fn(&mut Cache, &Key<'_>) -> bool;
+    const LATER: Time = Time(10);
+    const STALE: &[u8] = &[7; 1_000];
+    let writes: [Write; 8] = [
+        |cache, key| cache.set(key, &[1; 2_000], Expiry::Never, LATER).is_ok(),
+        |cache, key| cache.set(key, &[1; 9_000], Expiry::Never, LATER).is_ok(),
+        |cache, key| (cache.set_with(key, b"new", Expiry::Never, with_version(1), LATER)).is_ok(),
+        |cache, key| cache.incr(key, 1, LATER).is_ok(),
+        |cache, key| cache.append(key, b"new", LATER).is_ok(),
+        |cache, key| cache.set_range(key, 9_000, b"new", LATER).is_ok(),
+        |cache, key| {
+            let edited = cache.edit_collection(key, CollectionType::Hash, LATER, |editor| {
+                editor.put(b"field", b"new").is_ok()
+            });
+            edited == Ok(true)
+        },
+        |cache, key| {
+            let share = cache.share_of(key);
+            let mut draft = cache.draft_begin(share, CollectionType::Hash);
+            let mut editor = cache.draft_editor(&mut draft).expect("it is new");
+            editor.put(b"field", b"new").expect("it is packed");
+            cache.set_draft(key, draft, Expiry::Never, LATER).is_ok()
+        },
+    ];
+    let name_of = |number: u32| format!("{number:0200}").into_bytes();
+    for (index, write) in writes.into_iter().enumerate() {
+        for others_count in [0, 20_000] {
+            let mut config = Config::new(2 << 20, HASHER);
+            config.eviction = Eviction::Never;
+            let (mut cache, name) = (Cache::new(config).expect("address space"), name_of(0));
+            let key = cache.key(&name);
+            let attributes = Attributes {
+                freshness: Freshness::Fresh { grace_ms: 60_000 },
+                ..Attributes::NONE
+            };
+            cache
+                .set_with(&key, STALE, Expiry::At(Time(2)), attributes, NOW)
+                .expect("fits");
+            let refused = (1..=others_count).map(name_of).filter(|name| {
+                let other = cache.key(name);
+                !write(&mut cache, &other)
+            });
+            let is_full = refused.take(100).count() > 0;
+            assert_eq!(write(&mut cache, &key), !is_full, "write {index}");
+            let item = cache.peek_any(&key, LATER).expect("the key has a value");
+            let is_stale = item.string().is_some_and(|value| value.to_vec() == STALE);
+            assert_eq!(is_stale, is_full, "write {index}");
+            assert!(is_full || cache.len() == 1, "write {index}");
             cache.check_integrity();
         }
     }
