@@ -45,7 +45,7 @@ use crate::settings::{Reloader, Settings, defaults};
 
 /// The exit code of a node that stopped without handing over all its keys.
 const GAVE_UP: u8 = 4;
-/// That of a node that could not write its last snapshot.
+/// That of a node that could not write its last snapshot, or the rules of its shares.
 const NOT_SAVED: u8 = 5;
 
 /// A distributed in-memory cache. With no command, runs a server with default settings.

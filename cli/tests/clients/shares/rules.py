@@ -8,7 +8,7 @@ import tempfile
 
 from checks import check
 from cluster import Cluster, fields
-from harness import metric, require, wait_until
+from harness import Server, metric, require, wait_until
 from keeping.data import frames, loaded
 from resp import Connection
 from shares.tenants import JOBS, MEMORY, ONCE, SHOP, rules, share, write
@@ -73,6 +73,24 @@ def save_fails_if_they_cannot_be_written(context):
         require("the rules of the shares" in str(reply := link.call("SAVE")), f"SAVE: {reply}")
         file.rmdir()
         link.ok("SAVE")
+
+
+@check(timeout=60, **ONCE)
+def bgsave_and_a_stop_fail_if_they_cannot_be_written(context):
+    with tempfile.TemporaryDirectory() as folder:
+        server = Server.start(context.server, shards=2, max_memory="256MiB", snapshot_dir=folder)
+        try:
+            with loaded(server.port) as link:
+                link.ok("SHARE", "SET", "shop", "DB", 3)
+                file = pathlib.Path(folder, "shares.records")
+                file.unlink()
+                file.mkdir()
+                link.ok("BGSAVE")
+                wait_until(lambda: b"rdb_last_bgsave_status:err" in link.ok("INFO", "persistence"), 10, "INFO shows the failure")
+            server.signal(signal.SIGTERM)
+            require((code := server.wait(30)) == 5, f"exit code {code}")
+        finally:
+            server.kill()
 
 
 @check(timeout=60, **ONCE)

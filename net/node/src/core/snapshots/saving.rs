@@ -199,11 +199,15 @@ fn end(state: &mut State, result: Result<Occasion, String>, dispatcher: &Dispatc
     let is_final = result
         .as_ref()
         .map_or(!state.is_wanted, |&one| one != Occasion::Running);
+    // The file stays, but without the rules the next start could evict its protected keys.
+    state.failure = result.err().or_else(|| {
+        let error = dispatcher.process().shares.saved()?.err()?;
+        Some(format!("the rules of the shares: {error}"))
+    });
     if is_final && state.last == Last::Due {
-        let has_failed = result.is_err();
+        let has_failed = state.failure.is_some();
         (state.last, state.is_wanted) = (Last::Over { has_failed }, false);
     }
-    state.failure = result.err();
 }
 
 impl Writer {
