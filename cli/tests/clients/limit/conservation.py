@@ -351,6 +351,19 @@ def a_script_with_allow_oom_writes_when_full(context):
         link.ok("EVAL", f"#!lua flags=allow-oom\n{body}", 1, "key")
 
 
+@check(timeout=60, **ONCE)
+def only_a_registered_flag_lets_a_function_write_when_full(context):
+    body = "return redis.call('setrange', KEYS[1], 15000, 'v')"
+    with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        for name, flags in ("plain", ""), ("flagged", "'allow-oom'"):
+            registration = f"redis.register_function{{function_name='{name}', callback=function(KEYS) {body} end, flags={{{flags}}}}}"
+            link.ok("FUNCTION", "LOAD", f"#!lua name={name}\n{registration} -- allow-oom")
+        pad(link, "", range(2_400))
+        require(any(has_error(link.call("EVAL", body, 1, number)) for number in range(500)), "it is never full")
+        require(any(has_error(link.call("FCALL", "plain", 1, f"other:{number}")) for number in range(9)), "a comment counts as the flag")
+        link.ok("FCALL", "flagged", 1, "key")
+
+
 @check(timeout=100, **ONCE)
 def a_rename_to_another_shard_evicts_little(context):
     with context.serve(max_memory="128MiB", shards=8) as server, Connection(server.port, timeout=30) as link:

@@ -32,6 +32,11 @@ pub(crate) struct Library {
 }
 
 impl Library {
+    /// Whether one of its functions has the flag `allow-oom`.
+    pub(crate) fn allows_oom(&self) -> bool {
+        (self.functions.iter()).any(|function| function.flags.contains(&"allow-oom"))
+    }
+
     fn counted_bytes(&self) -> usize {
         let bytes_of = |one: &Function| {
             FUNCTION_BYTES + one.name.len() + one.description.as_ref().map_or(0, Vec::len)

@@ -168,7 +168,7 @@ impl ScriptMemory {
             .or_else(|| {
                 let may_go_on = !stores
                     || spec.moves_element() && !budget.is_node_full()
-                    || self.has_text(shards, allows_oom);
+                    || self.allows_oom(shards);
                 may_go_on
                     .then(|| claim(Writes::Freeing(self.input_bytes), shards))?
                     .or_else(|| {
@@ -194,10 +194,17 @@ impl ScriptMemory {
         let fits = room.fits(
             kind_of(spec, false).max(WriteKind::Moving),
             self.input_bytes,
-        ) || room.kind >= WriteKind::Moving && self.has_text(shards, allows_oom)
+        ) || room.kind >= WriteKind::Moving && self.allows_oom(shards)
             || self.has_text(shards, only_drains);
         fits.then(|| self.admitted_room = room)
             .ok_or(CommandError::OutOfMemory)
+    }
+
+    /// Whether the script, or some function of its library, has the flag `allow-oom`.
+    fn allows_oom(&self, shards: &HeldShards<'_, '_>) -> bool {
+        let of_library =
+            (shards.scripts.libraries().library_of(self.digest)).map(|one| one.allows_oom());
+        of_library.unwrap_or_else(|| self.has_text(shards, has_allow_oom_flag))
     }
 
     /// Whether the text of the script, or of its library, is of some kind.
@@ -219,10 +226,9 @@ fn only_drains(text: &[u8]) -> bool {
     !names_storing_command(text)
 }
 
-/// Whether a script, or some function of a library, has the flag `allow-oom`.
-fn allows_oom(text: &[u8]) -> bool {
-    let has = |text: &[u8], word: &[u8]| text.windows(word.len()).any(|one| one == word);
+/// Whether a script's first line, which has been checked, has the flag `allow-oom`.
+fn has_allow_oom_flag(text: &[u8]) -> bool {
+    const FLAG: &[u8] = b"allow-oom";
     let first_line = text.split(|&byte| byte == b'\n').next().unwrap_or_default();
-    let is_library = has(first_line, b"name=");
-    text.starts_with(b"#!") && has(if is_library { text } else { first_line }, b"allow-oom")
+    text.starts_with(b"#!") && first_line.windows(FLAG.len()).any(|word| word == FLAG)
 }
