@@ -58,10 +58,7 @@ impl Job for Save {
             .snapshots
             .outcome(self.snapshot)
             .ok_or(Event::Tick)?;
-        // Without the rules of the shares, the next start could evict protected keys.
-        let rules = process.shares.saved().ok_or(Event::Tick)?;
-        let rules = rules.map_err(|error| format!("the rules of the shares: {error}"));
-        if let Err(failure) = outcome.and(rules) {
+        if let Err(failure) = outcome {
             let what = if self.stops {
                 "Errors trying to SHUTDOWN"
             } else {
