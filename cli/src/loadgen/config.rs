@@ -108,12 +108,6 @@ impl Config {
             return Err(format!("--target '{name}={target}' has no name before '='"));
         }
         target.split(',').try_for_each(check_target)?;
-        if args.hot_keys > args.keys {
-            return Err(format!(
-                "--hot-keys {} is more than --keys {}",
-                args.hot_keys, args.keys
-            ));
-        }
         if args.threads > args.connections {
             return Err(format!(
                 "--threads {} is more than --connections {}",
@@ -151,6 +145,17 @@ impl Config {
         let keys = (args.keys.checked_mul(elements))
             .filter(|&count| count <= u64::MAX / 2)
             .ok_or("--keys times --elements is too large")?;
+        if args.hot_keys > keys {
+            let times = if elements > 1 {
+                " times --elements"
+            } else {
+                ""
+            };
+            return Err(format!(
+                "--hot-keys {} is more than --keys {}{times}",
+                args.hot_keys, args.keys
+            ));
+        }
         let ttl = args.ttl.map(Ttl::new).transpose()?;
         let duration = match (args.duration, args.requests) {
             (None, None) => Some(DURATION_DEFAULT),
@@ -382,6 +387,17 @@ mod tests {
         let all = configs("--target a=h:1,h:2 --target h:3").expect("valid");
         let named: Vec<_> = all.iter().map(|one| (&*one.name, &*one.target)).collect();
         assert_eq!(named, [("a", "h:1,h:2"), ("h:3", "h:3")]);
+    }
+
+    #[test]
+    fn with_a_type_elements_are_hot() {
+        let is_valid = |count| {
+            configs(&format!(
+                "--type hash --keys 2 --elements 5 --hot-keys {count}"
+            ))
+            .is_ok()
+        };
+        assert_eq!([10, 11].map(is_valid), [true, false]);
     }
 
     #[test]
