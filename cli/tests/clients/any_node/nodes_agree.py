@@ -224,29 +224,3 @@ def an_edited_file_gives_way_to_later_commands(context):
         cluster.wait_ready()
         time.sleep(1)
         equal([state(node) for node in cluster.nodes], [(b"OK", True)] * 3, "the last password and the last rule")
-
-
-@check(timeout=60, shards=(1,), only="fulmar")
-def an_edited_file_beats_an_earlier_first_command(context):
-    """The stopped node has no record of these users. A command changes one before the edit, and one after it."""
-    with Cluster(context, 3, start=False) as cluster:
-        first, _, last = cluster.nodes
-
-        def edit(word):
-            return cluster.file("users.acl", "".join(f"user {name} on >{word} ~* +@all\n" for name in ("before", "after")))
-
-        def has_latest(node):
-            return (node.call("AUTH", "before", "edited"), node.call("AUTH", "after", "command")) == (b"OK", b"OK")
-
-        path = edit("first")
-        for node in cluster.nodes:
-            node.flags["aclfile"] = path
-        cluster.start()
-        last.terminate()
-        first.call("ACL", "SETUSER", "before", "resetpass", ">command")
-        time.sleep(0.1)
-        edit("edited")
-        time.sleep(0.1)
-        first.call("ACL", "SETUSER", "after", "resetpass", ">command")
-        last.start()
-        wait_until(lambda: all(map(has_latest, cluster.nodes)), 20, "all nodes have the latest passwords")

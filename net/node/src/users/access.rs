@@ -116,9 +116,7 @@ impl Access {
                     access.revoke_replaced(&of_file);
                     access.warn_of_stale_password(cluster);
                 }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    access.prefer_file(&access.users());
-                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
                     let path = path.display();
                     return Err(format!("{path}: {error}"));
@@ -369,7 +367,7 @@ impl Access {
             BTreeSet::from_iter(seen.iter().chain(of_file.iter()).map(|user| user.name()));
         names.retain(|name| line(&seen, name) != line(of_file, name));
         let Ok(()) = self.update::<Infallible>(|before, users| {
-            for &name in &names {
+            for name in names {
                 let changed_ms = lock(&cluster.records).stamp(name).map(|(ms, _)| ms);
                 if edited_ms.is_none() || changed_ms <= edited_ms {
                     users.take_from(of_file, name);
@@ -381,17 +379,6 @@ impl Access {
             self.record_changes(before, users, edited_ms.unwrap_or_else(|| self.host.unix_ms()), false);
             Ok(())
         });
-        // A command may have changed a user for the first time during this node's absence.
-        let now_ms = self.host.unix_ms();
-        let stamp = (edited_ms.unwrap_or(now_ms).min(now_ms), cluster.own.0);
-        let mut started = Users::clone(of_file);
-        if let Some(password) = self.configured {
-            started.add_default_password(password);
-        }
-        for name in names {
-            let line = started.shared_line(name, self.configured, false);
-            lock(&cluster.records).note_file_edit(name, line, stamp);
-        }
     }
 
     /// Where a cluster's node keeps the file of users as it last saw it.
@@ -513,11 +500,7 @@ impl Access {
         let mut is_news = false;
         self.update_always(|users| {
             let mut records = lock(&cluster.records);
-            let edits_count = records.file_edits_count();
             let names = records.merge(text);
-            if records.file_edits_count() < edits_count {
-                cluster.own_changes.fetch_add(1, Ordering::Relaxed);
-            }
             is_news = !names.is_empty();
             for name in &names {
                 records.apply(name, users, configured);

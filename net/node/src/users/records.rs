@@ -30,9 +30,6 @@ pub(super) type Stamp = (u64, u64);
 pub(crate) struct UserRecords {
     users: BTreeMap<Box<[u8]>, Record>,
     logins: Logins,
-    /// Edits of this node's ACL file to users without a record. Each becomes a record only when another node sends one
-    /// for its user, since a record would override the files of the nodes that join later.
-    file_edits: BTreeMap<Box<[u8]>, Record>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -97,18 +94,6 @@ impl UserRecords {
         is_changed
     }
 
-    /// Remembers an edit of the ACL file, unless its user has a record. `line` is `None` for a deletion.
-    pub(super) fn note_file_edit(&mut self, name: &[u8], line: Option<Vec<u8>>, stamp: Stamp) {
-        if !self.users.contains_key(name) {
-            self.file_edits.insert(name.into(), Record { stamp, line });
-        }
-    }
-
-    /// How many of those edits have yet to meet a record of another node.
-    pub(super) fn file_edits_count(&self) -> usize {
-        self.file_edits.len()
-    }
-
     fn note_logins(
         &mut self,
         name: &[u8],
@@ -167,12 +152,6 @@ impl UserRecords {
             }
         }
         for (name, record) in users {
-            if let Some(edit) = self.file_edits.remove(name)
-                && !self.users.contains_key(name)
-            {
-                changed.insert(name.into());
-                self.users.insert(name.into(), edit);
-            }
             let known = self.users.get(name);
             if known.is_none_or(|known| self.rank(name, known) < self.rank(name, &record)) {
                 changed.insert(name.into());
@@ -189,7 +168,7 @@ impl UserRecords {
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
-        let entries = (self.users.iter().chain(&self.file_edits)).map(|(name, record)| {
+        let entries = self.users.iter().map(|(name, record)| {
             size_of::<(Box<[u8]>, Record)>() + name.len() + record.line.as_ref().map_or(0, Vec::len)
         });
         entries.sum::<usize>() + self.logins.heap_bytes()
@@ -497,24 +476,6 @@ mod tests {
         two.change(2, 400, set("default", "resetpass >old"));
         one.hear(two);
         assert!(one.accepts("default", "old"));
-    }
-
-    #[test]
-    fn an_edit_of_the_file_competes_with_the_first_command_on_its_user() {
-        for (edited_ms, valid) in [(50, "command"), (200, "file")] {
-            let (mut one, mut two) = (Node::default(), Node::default());
-            one.change(1, 100, set("ann", "on >command"));
-            set("ann", "on >file")(&mut two.users);
-            let line = two.users.shared_line(b"ann", None, false);
-            two.records.note_file_edit(b"ann", line, (edited_ms, 2));
-            assert!(two.records.texts(300).concat().is_empty());
-            two.hear(&one);
-            one.hear(&two);
-            assert_eq!((one.lines(), &one.records), (two.lines(), &two.records));
-            for password in ["command", "file"] {
-                assert_eq!(one.accepts("ann", password), password == valid);
-            }
-        }
     }
 
     #[test]
