@@ -87,6 +87,7 @@ def bgsave_and_a_stop_fail_if_they_cannot_be_written(context):
                 file.mkdir()
                 link.ok("BGSAVE")
                 wait_until(lambda: b"rdb_last_bgsave_status:err" in link.ok("INFO", "persistence"), 10, "INFO shows the failure")
+                require(b"cannot save a snapshot" in server.log_tail().encode(), "the log says nothing")
             server.signal(signal.SIGTERM)
             require((code := server.wait(30)) == 5, f"exit code {code}")
         finally:

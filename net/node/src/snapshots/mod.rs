@@ -106,6 +106,8 @@ pub(crate) struct State {
     /// The number of attempts that have ended, and why the latest has failed.
     pub(super) ended_count: u64,
     pub(super) failure: Option<String>,
+    /// Its file was saved, but the rules of the shares were not. Merges need only the file.
+    pub(super) rules_failure: Option<String>,
     pub(super) ended_at: Time,
     /// The memory of the sweeps and the backlog. It is always kept: a full node would evict for it, or find no room.
     set_aside: Charge,
@@ -194,6 +196,7 @@ impl Snapshots {
                 is_cluster_stop: false,
                 ended_count: 0,
                 failure: None,
+                rules_failure: None,
                 ended_at: now.time,
                 set_aside: Charge::new(Account::Snapshots, budget),
                 stats: Persistence {
@@ -440,7 +443,7 @@ impl Snapshots {
             loading: state.load.as_ref().map(|load| load.progress()),
             is_serving_early: self.early().is_some(),
             is_saving: state.attempt.is_some() || state.is_wanted,
-            failure: state.failure.clone(),
+            failure: state.any_failure().cloned(),
             ..state.stats.clone()
         }
     }

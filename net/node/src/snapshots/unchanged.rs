@@ -18,6 +18,11 @@ pub(super) struct Unchanged {
 }
 
 impl State {
+    /// Why the latest attempt has not saved all that the next start needs.
+    pub(crate) fn any_failure(&self) -> Option<&String> {
+        self.failure.as_ref().or(self.rules_failure.as_ref())
+    }
+
     /// A regular snapshot is due. True if the last one does as well. It is then noted as current until `unix_ms`.
     pub(super) fn renews_file(
         &mut self,
@@ -27,7 +32,7 @@ impl State {
         now: Time,
         unix_ms: u64,
     ) -> bool {
-        let id = self.replaceable.filter(|_| self.failure.is_none());
+        let id = self.replaceable.filter(|_| self.any_failure().is_none());
         let last = self.unchanged.replace(Unchanged {
             version,
             note: None,

@@ -199,13 +199,22 @@ fn end(state: &mut State, result: Result<Occasion, String>, dispatcher: &Dispatc
     let is_final = result
         .as_ref()
         .map_or(!state.is_wanted, |&one| one != Occasion::Running);
-    // The file stays, but without the rules the next start could evict its protected keys.
-    state.failure = result.err().or_else(|| {
-        let error = dispatcher.process().shares.saved()?.err()?;
-        Some(format!("the rules of the shares: {error}"))
-    });
+    // The file counts as saved, but without the rules the next start could evict its protected keys.
+    let rules = dispatcher
+        .process()
+        .shares
+        .saved()
+        .filter(|_| result.is_ok());
+    state.rules_failure = rules
+        .and_then(Result::err)
+        .map(|error| format!("the rules of the shares: {error}"));
+    if let Some(failure) = &state.rules_failure {
+        tracing::error!("cannot save a snapshot: {failure}");
+        state.stats.failures_count += 1;
+    }
+    state.failure = result.err();
     if is_final && state.last == Last::Due {
-        let has_failed = state.failure.is_some();
+        let has_failed = state.any_failure().is_some();
         (state.last, state.is_wanted) = (Last::Over { has_failed }, false);
     }
 }

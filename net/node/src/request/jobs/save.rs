@@ -58,7 +58,10 @@ impl Job for Save {
             .snapshots
             .outcome(self.snapshot)
             .ok_or(Event::Tick)?;
-        if let Err(failure) = outcome {
+        // Without the rules of the shares, the next start could evict protected keys.
+        let rules = process.shares.saved().ok_or(Event::Tick)?;
+        let rules = rules.map_err(|error| format!("the rules of the shares: {error}"));
+        if let Err(failure) = outcome.and(rules) {
             let what = if self.stops {
                 "Errors trying to SHUTDOWN"
             } else {
