@@ -116,13 +116,16 @@ impl Cache {
         self.lists.push_front(&mut self.slab, list, handle);
     }
 
-    /// An item that replaces another takes over its FIFO flags and counts as used. One whose key is in the
-    /// ghost goes to the main list: coming back so soon, it has proved useful.
+    /// An item that replaces another takes over its FIFO flags, and counts as used unless the other was hidden, as a
+    /// lock is. One whose key is in the ghost goes to the main list: coming back so soon, it has proved useful.
     #[inline(never)]
     fn set_fifo_flags(&mut self, key: &Key<'_>, handle: Handle, old: Option<Handle>) {
         let meta = self.slab.meta(handle);
         let items_count = self.index.len();
         let flags = match (old, &mut self.ghost) {
+            (Some(old), _) if self.slab.meta(old).has(Meta::HIDDEN) => {
+                self.slab.meta(old).0 & Meta::FIFO_FLAGS
+            }
             (Some(old), _) => self.slab.meta(old).0 & Meta::MAIN | Meta::USED,
             (None, Some(ghost)) => {
                 if ghost.take(key.hash(), items_count) {

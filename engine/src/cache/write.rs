@@ -7,6 +7,7 @@ use crate::index::Full;
 use crate::item::{Extensions, Layout, Meta, Stored};
 use crate::key::{Database, Key};
 use crate::limits::{INLINE_ITEM_BYTES_MAX, KEY_BYTES_MAX, SHORT_VALUE_BYTES_MAX};
+use crate::order::Queues;
 use crate::slab::{ClassId, Handle};
 use crate::time::{Expiry, Time};
 
@@ -257,7 +258,10 @@ impl Cache {
             self.end_deadline(key.range(), old);
         }
         self.rewrite_header(key, old, layout, deadline);
-        self.touch_handle(old);
+        // The value that follows a lock is the key's first, and S3-FIFO must not take it for a second use.
+        if !meta.has(Meta::HIDDEN) || self.queues_of(old) != Queues::Fifo {
+            self.touch_handle(old);
+        }
     }
 
     /// Writes meta word, key and deadline of an item that is in no wheel slot.

@@ -1,5 +1,6 @@
 //! Scan resistance: S3-FIFO keeps items that exact LRU loses.
 
+use crate::attributes::{Attributes, Freshness};
 use crate::cache::Cache;
 use crate::config::Config;
 use crate::eviction::Eviction;
@@ -135,6 +136,27 @@ fn a_key_that_comes_back_soon_after_its_eviction_is_kept() {
         scan(&mut cache, next, &[200], 6 * MIB);
         assert_eq!(is_held(&cache, 1), eviction == Eviction::S3Fifo);
         cache.check_integrity();
+    }
+}
+
+#[test]
+fn the_value_behind_a_lock_is_no_second_use() {
+    let mut cache = cache(8 * MIB, Eviction::S3Fifo);
+    let lock = Attributes {
+        freshness: Freshness::Reserved,
+        ..Attributes::NONE
+    };
+    // One of these lengths takes the lock's own chunk.
+    for (number, len) in (0..).zip((0..100).chain([20_000])) {
+        with(number, |key| {
+            cache.set_with(key, b"", Expiry::At(Time(99)), lock, Time(0))
+        })
+        .expect("fits");
+        set(&mut cache, number, len);
+        assert!(
+            !cache.slab.meta(handle(&cache, number)).has(Meta::USED),
+            "{len} bytes"
+        );
     }
 }
 
