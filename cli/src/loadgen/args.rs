@@ -120,8 +120,9 @@ pub(crate) struct Args {
           value_parser = crate::units::parse_size)]
     pub(crate) key_size: u64,
 
-    /// Value size in bytes: 32 | uniform:LOW..HIGH | exp:MEAN | zipf:THETA:LOW..HIGH | weighted list
-    /// SIZE:WEIGHT,SIZE:WEIGHT,...
+    /// Value size in bytes. Give a fixed size such as 32, or a distribution: uniform:LOW..HIGH, exp:MEAN (exponential) or
+    /// zipf:THETA:LOW..HIGH. With zipf, a higher THETA gives more short values. You can also list sizes with weights:
+    /// 32:90,1024:10 makes 90 % of the values 32 bytes long.
     #[arg(long, value_name = "SPEC", default_value = "32", value_parser = ValueSizes::parse)]
     pub(crate) value_size: ValueSizes,
 
