@@ -275,3 +275,50 @@ impl Log {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Header, Log, LogConfig, Stream};
+    use crate::flash::writer::Writer;
+
+    const FILE_BYTES: u64 = 80 << 20;
+
+    fn empty_log() -> std::sync::Arc<Log> {
+        let config = LogConfig {
+            file_bytes: FILE_BYTES,
+            ..LogConfig::default()
+        };
+        let log = Log::new(Header::new(7, FILE_BYTES), config);
+        log.change(|space, _| space.refill());
+        log
+    }
+
+    /// Takes all room for new records but for so many regions. The result keeps it from being reused.
+    fn fill(log: &Log, left_count: u64) -> Vec<impl Sized> {
+        let region_bytes = log.regions.grid.region_bytes;
+        let claim = || {
+            (log.ask_for_room() > left_count * region_bytes).then_some(())?;
+            log.claim(Stream::New, 1, usize::MAX)
+        };
+        std::iter::from_fn(claim).collect()
+    }
+
+    #[test]
+    fn compaction_takes_no_room_that_new_records_were_promised() {
+        let log = empty_log();
+        let _used = fill(&log, 1);
+        let room_bytes = log.ask_for_room();
+        assert!(room_bytes > 0 && log.claim(Stream::Moved, 1, 1).is_some());
+        assert_eq!(log.ask_for_room(), room_bytes);
+        assert!(log.claim(Stream::New, 1, 1).is_some());
+    }
+
+    #[test]
+    fn a_file_without_room_has_no_headroom() {
+        let log = empty_log();
+        let writer = Writer::new(16 << 20, &log);
+        assert!(writer.headroom_bytes() > 0);
+        let _used = fill(&log, 0);
+        assert_eq!(writer.headroom_bytes(), 0);
+    }
+}

@@ -139,6 +139,11 @@ impl Planner {
             .collect();
         sparse.sort_unstable();
         let &(least_bytes, emptiest) = sparse.first()?;
+        let awaits_region = space.awaits_header() || !self.tried.is_empty();
+        if !awaits_region {
+            // None is about to replace those that were taken, so compaction needs the ready ones.
+            space.taken_count = 0;
+        }
         let mut room = space.room_bytes(Stream::Moved) / 100 * COMPACTED_PERCENT_MAX;
         let fitting = sparse
             .iter()
@@ -151,7 +156,7 @@ impl Planner {
         regions.sort_unstable();
         let lacks_region = regions.is_empty();
         if lacks_region {
-            regions.push((!space.awaits_header() && self.tried.is_empty()).then_some(emptiest)?);
+            regions.push((!awaits_region).then_some(emptiest)?);
         }
         let leftover_bytes = space.drop_leftovers_of(&regions);
         // A file of version 1 has no leftovers. By their order of use, most records might go before a region is empty.

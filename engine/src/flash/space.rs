@@ -45,6 +45,9 @@ pub(super) struct Space {
     pub(super) regions: Arc<Regions>,
     all: Vec<Region>,
     ready: VecDeque<usize>,
+    /// How many of its kept regions compaction has opened. The next ready ones replace them. Otherwise new records would lose
+    /// a whole region at once, after their writes were let in.
+    pub(super) taken_count: usize,
     /// Each with the revision of the header that it waits for.
     retired: VecDeque<(usize, u64)>,
     /// For each stream: its region, and what is left of that.
@@ -79,6 +82,7 @@ impl Space {
         Self {
             all: all.collect(),
             ready: VecDeque::new(),
+            taken_count: 0,
             retired: VecDeque::new(),
             open: [None, None],
             leftovers: regions
@@ -111,6 +115,11 @@ impl Space {
         self.wanted_count() / 2
     }
 
+    /// The same without those that compaction has opened.
+    fn kept_ready_count(&self) -> usize {
+        self.ready.len().min(self.kept_count() - self.taken_count)
+    }
+
     /// Whether new records are about to find no room.
     pub(super) fn is_short(&self) -> bool {
         self.spare_count() < (self.kept_count() + self.wanted_count()).div_ceil(2)
@@ -123,8 +132,8 @@ impl Space {
     /// What a stream has for itself.
     pub(super) fn room_bytes(&self, stream: Stream) -> u64 {
         let count = match stream {
-            Stream::New => self.ready.len().saturating_sub(self.kept_count()),
-            Stream::Moved => self.ready.len().min(self.kept_count()),
+            Stream::New => self.ready.len() - self.kept_ready_count(),
+            Stream::Moved => self.kept_ready_count(),
         };
         count as u64 * self.regions.grid.region_bytes
             + self.open[stream as usize]
@@ -207,8 +216,10 @@ impl Space {
     }
 
     fn open_next(&mut self, stream: Stream) -> Option<()> {
-        (stream == Stream::Moved || self.ready.len() > self.kept_count()).then_some(())?;
+        (stream == Stream::Moved || self.ready.len() > self.kept_ready_count()).then_some(())?;
+        let is_kept = stream == Stream::Moved && self.kept_ready_count() > 0;
         let region = self.ready.pop_front()?;
+        self.taken_count += usize::from(is_kept);
         self.opened_count += 1;
         self.regions
             .opened_at(region)
@@ -243,9 +254,14 @@ impl Space {
                 self.revision += 1;
                 self.retired.push_back((region, self.revision));
             } else {
-                self.ready.push_back(region);
+                self.make_ready(region);
             }
         }
+    }
+
+    fn make_ready(&mut self, region: usize) {
+        self.ready.push_back(region);
+        self.taken_count = self.taken_count.saturating_sub(1);
     }
 
     fn best_empty(&self) -> Option<usize> {
@@ -294,7 +310,7 @@ impl Space {
             .retired
             .pop_front_if(|(_, awaited)| *awaited <= revision)
         {
-            self.ready.push_back(region);
+            self.make_ready(region);
         }
     }
 }

@@ -151,10 +151,24 @@ impl Writer {
 
     /// How much it takes at once even while writes wait for it. Nothing is held back for a disk that nobody waits for.
     pub(crate) fn headroom_bytes(&self) -> usize {
-        match self.is_awaited() {
-            true => (self.bytes_max + OVERDRAFT_BYTES / 2)
-                .saturating_sub(self.used_bytes.max(self.bytes_max / 4 * 3)),
-            false => usize::MAX,
+        if !self.is_awaited() {
+            return usize::MAX;
+        }
+        // The last half of a region is for the writes that were let in.
+        let file_bytes =
+            (self.awaited_room_bytes()).saturating_sub(self.log.regions.grid.region_bytes / 2);
+        (self.bytes_max + OVERDRAFT_BYTES / 2)
+            .saturating_sub(self.used_bytes.max(self.bytes_max / 4 * 3))
+            .min(usize::try_from(file_bytes).unwrap_or(usize::MAX))
+    }
+
+    /// The file's room for new records. It counts as endless once nobody waits for more.
+    fn awaited_room_bytes(&self) -> u64 {
+        let room_bytes = self.log.ask_for_room();
+        if self.roomless_ticks < STUCK_TICKS {
+            room_bytes
+        } else {
+            u64::MAX
         }
     }
 
@@ -168,13 +182,10 @@ impl Writer {
         } else {
             self.used_bytes + bytes
         };
-        let (room_bytes, region_bytes) =
-            (self.log.ask_for_room(), self.log.regions.grid.region_bytes);
-        let room_bytes = if self.roomless_ticks < STUCK_TICKS {
-            room_bytes
-        } else {
-            u64::MAX
-        };
+        let (room_bytes, region_bytes) = (
+            self.awaited_room_bytes(),
+            self.log.regions.grid.region_bytes,
+        );
         if used_bytes > self.bytes_max / 4 * 3
             || room_bytes < region_bytes.min(region_bytes / 2 + bytes as u64)
         {
