@@ -4,7 +4,8 @@ use fulmar_cluster::Time;
 use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_protocol::CommandError;
 use fulmar_shard::{
-    Input, LEASED_BYTES_MIN, Purpose, ShardMask, Transit, UNASKED_BYTES_MAX, ValueSink,
+    Account, Charge, Input, LEASED_BYTES_MIN, Purpose, ShardMask, Transit, UNASKED_BYTES_MAX,
+    ValueSink,
 };
 
 use crate::dispatch::Dispatcher;
@@ -178,11 +179,14 @@ impl<'c, 'n> Context<'c, 'n> {
             return Ok(());
         }
 
-        self.dispatcher
-            .memory
-            .reserved
+        // Asked for apart from what the core has reserved for other clients, which would count as this reply's.
+        let mut charge = Charge::new(Account::Connections, &self.dispatcher.process().budget);
+        charge
             .reserve(2 * after - before, Purpose::Reply, self.tokens)
-            .map_err(|_| CommandError::OutOfMemory.into())
+            .or(Err(CommandError::OutOfMemory))?;
+        let reserved = &mut self.dispatcher.memory.reserved;
+        reserved.set(reserved.bytes() + charge.bytes());
+        Ok(())
     }
 
     /// The place for a reply that this core makes later. The client's next commands wait for it.

@@ -172,7 +172,7 @@ impl Charge {
     pub(crate) fn may_reserve(&self, bytes: usize, purpose: Purpose, held: &mut dyn Held) -> bool {
         self.budget
             .as_ref()
-            .is_none_or(|budget| budget.allows(bytes, purpose, held))
+            .is_none_or(|budget| budget.allows(bytes, self.bytes(), purpose, held))
     }
 
     /// Adds the memory of a buffer that is about to be allocated, and makes room for it.
@@ -231,33 +231,50 @@ impl Budget {
         (self.limit() / 4 * 3).max(OVERDRAFT_BYTES_MAX)
     }
 
-    fn allows(&self, bytes: usize, purpose: Purpose, held: &mut dyn Held) -> bool {
+    /// Whether a charge of `own_bytes` may grow by `bytes`.
+    fn allows(
+        &self,
+        bytes: usize,
+        own_bytes: usize,
+        purpose: Purpose,
+        held: &mut dyn Held,
+    ) -> bool {
+        let mut allows_evicting = |max| self.allows_reply(bytes, own_bytes, max, held);
         match purpose {
             Purpose::Work => self.fits_buffers(bytes),
-            Purpose::Reply => self.allows_reply(bytes, self.limit() / REPLY_DIVISOR, held),
-            Purpose::Computed => self.allows_reply(bytes, self.limit() / COMPUTED_DIVISOR, held),
-            Purpose::ReplyInSteps => self.allows_reply(bytes, 0, held),
+            Purpose::Reply => allows_evicting(self.limit() / REPLY_DIVISOR),
+            Purpose::Computed => allows_evicting(self.limit() / COMPUTED_DIVISOR),
+            Purpose::ReplyInSteps => allows_evicting(0),
             Purpose::ReplyPart => {
                 let is_modest =
                     self.buffers_bytes() < self.loan_bytes_max() + self.limit() / REPLY_DIVISOR;
                 // The buffers of the link that brings the part are outside of the loan.
                 let owed_max = self.loan_bytes_max() + OVERDRAFT_BYTES_MIN / 2;
                 (is_modest || self.spare_bytes(0, held) > -owed_max.cast_signed())
-                    && self.allows(bytes, Purpose::Reply, held)
+                    && self.allows(bytes, 0, Purpose::Reply, held)
             }
             Purpose::OnlyCopy => true,
         }
     }
 
-    fn allows_reply(&self, bytes: usize, evicted_max: usize, held: &mut dyn Held) -> bool {
+    fn allows_reply(
+        &self,
+        bytes: usize,
+        own_bytes: usize,
+        evicted_max: usize,
+        held: &mut dyn Held,
+    ) -> bool {
+        // A short reply is served even while a long one has the loan. A further piece of the long one is not: the items
+        // repay what exceeds the loan, so its pieces could evict them all.
+        let is_short =
+            bytes <= SHORT_REPLY_BYTES && own_bytes + bytes <= self.loan_bytes_max() + evicted_max;
+        let lent_max = match is_short {
+            true => self.uncovered_bytes_max(),
+            false => self.loan_bytes_max(),
+        };
         let spare = self.spare_bytes(bytes.saturating_sub(self.loan_bytes_max()), held);
         let evicted = self.buffers_bytes().saturating_sub(self.loan_bytes_max());
         let evicted_max = evicted_max.saturating_sub(evicted);
-        // A short reply is served even while a long one has the loan.
-        let lent_max = match bytes {
-            ..=SHORT_REPLY_BYTES => self.uncovered_bytes_max(),
-            _ => self.loan_bytes_max(),
-        };
         let fits = bytes <= (lent_max + evicted_max).saturating_add_signed(spare);
         if !fits && Bug::EvictsForLongReply.is_on() {
             let _ = self.make_room(self.limit().cast_signed(), usize::MAX, held);
@@ -343,6 +360,12 @@ impl Budget {
             .loan_bytes_max()
             .saturating_add_signed(self.obtainable_bytes(0));
         room.max(SHORT_REPLY_BYTES) / PART_COPIES
+    }
+
+    /// Lends memory to a long reply that grows without reserving. False if it has no room for another [`SHORT_REPLY_BYTES`].
+    pub fn lend_for_growth(&self, held: &mut dyn Held) -> bool {
+        self.lend(self.loan_bytes_max());
+        self.allows(SHORT_REPLY_BYTES + 1, 0, Purpose::Reply, held)
     }
 
     /// How much a node keeps of deleted collections whose replies are still being sent.

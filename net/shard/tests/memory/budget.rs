@@ -64,6 +64,20 @@ fn items_make_room_before_a_buffer_is_granted_and_get_it_back() {
 }
 
 #[test]
+fn a_reply_in_pieces_evicts_no_more_when_room_is_made_between_them() {
+    for (purpose, evicted_max) in [(Purpose::Reply, 2 * MIB), (Purpose::Computed, 8 * MIB)] {
+        let walk = full(Eviction::Lru);
+        let mut charge = Charge::new(Account::Commands, &walk.budget);
+        while charge.reserve(MIB / 8, purpose, &mut ()).is_ok() {
+            let _ = walk.budget.cover_buffers(usize::MAX);
+        }
+        let evicted = 64 * MIB - walk.caches.limits();
+        assert!(evicted <= evicted_max + MIB / 4, "{purpose:?}: {evicted}");
+        assert!(charge.bytes() >= 12 * MIB + evicted_max - MIB / 4);
+    }
+}
+
+#[test]
 fn without_eviction_buffers_get_only_the_overdraft() {
     let walk = full(Eviction::Never);
     let items_count = walk.caches.all().map(|cache| cache.len()).sum::<usize>();

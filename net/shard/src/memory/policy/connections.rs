@@ -222,7 +222,7 @@ impl Budget {
             cache.free_bytes() > 0 || !(cache.has_only_stubs() || cache.is_flash_behind())
         };
         lacking > 0
-            && self.allows(bytes, Purpose::Work, held)
+            && self.fits_buffers(bytes)
             && (0..self.shards_count()).any(|place| self.with(place, held, has_stubs) == Some(true))
             && self.make_room_among(
                 &may_give,
