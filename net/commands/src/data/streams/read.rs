@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::Direction;
+use fulmar_shard::LEASED_BYTES_MIN;
 use fulmar_shard::Target;
 use fulmar_shard::Time;
 
@@ -455,6 +456,8 @@ impl<'a> Read<'a> {
         let (starts, mut parts, mut failure) =
             (starts.collect::<Parsed<Vec<_>>>()?, Vec::new(), None);
         self.expect_work(call, &starts)?;
+        // Short parts reserve nothing, so they are added up.
+        let mut unreserved_bytes = 0;
         for (&key, &start) in self.keys.iter().zip(&starts) {
             let Some((mut part, bytes)) = self.choose(call, key, start)? else {
                 // A blocked client that looks again reports no further miss.
@@ -467,12 +470,17 @@ impl<'a> Read<'a> {
                     .or(failure);
                 continue;
             };
-            // What other streams have delivered must reach the client, so one that fails is only left out.
-            match (call.reserve_reply(key, bytes)).and_then(|()| self.deliver(call, key, &mut part))
-            {
+            let bytes = unreserved_bytes + bytes;
+            let delivered = call.reserve_reply(key, bytes).and_then(|()| {
+                unreserved_bytes = if bytes < LEASED_BYTES_MIN { bytes } else { 0 };
+                self.deliver(call, key, &mut part)
+            });
+            match delivered {
                 Ok(()) if matches!(&part, Part::New(_, 0, claimed) if claimed.is_empty()) => {}
                 Ok(()) => parts.push((key, part)),
                 Err(error @ CommandError::Interrupted) => return Err(error),
+                Err(error) if self.reader.is_none() => return Err(error),
+                // What other streams have delivered to a group must reach the client, so this one is only left out.
                 Err(error) => failure = Some(error),
             }
         }
