@@ -31,6 +31,9 @@ use crate::table::{CommandId, CommandSpec, Flags, Handler, Scope, lookup};
 use crate::{Route, execute, route};
 
 mod admission;
+mod reply_room;
+
+use reply_room::ReplyRoom;
 
 /// The most bytes for the queued commands of one transaction: arguments, streamed values, and their
 /// descriptions.
@@ -108,6 +111,7 @@ pub struct Transaction {
     claim: Option<Claim>,
     /// One of its commands has failed for want of memory.
     has_shortage: bool,
+    reply_room: ReplyRoom,
 }
 
 /// The queued commands, each of which is a run of arguments.
@@ -588,6 +592,8 @@ impl Transaction {
         }
         let (mut args, bytes_max) = (Vec::new(), shards.reply_bytes_max());
         let (start, mut charge) = (reply.written().len(), None);
+        // After a suspension, the buffer holds this transaction's reply alone.
+        let reply_start = if executed.is_empty() { start } else { 0 };
         let last = executed.last();
         let (mut args_start, mut staged_start) =
             last.map_or((0, 0), |last| (last.args_end, last.staged_end));
@@ -612,11 +618,15 @@ impl Transaction {
                     .get_or_insert_with(|| Charge::new(Account::Commands, shards.budget()))
                     .set(written - start);
             }
+            let has_room = self.reply_room.allows(written - reply_start, shards);
             self.has_shortage |= shards.take_shortage();
             let is_too_long = written > bytes_max || reply.memory_for(0, 0) == usize::MAX;
-            let permitted = if is_too_long && may_reply_much(queued.spec, &args) {
+            let permitted = if (is_too_long || !has_room) && may_reply_much(queued.spec, &args) {
                 self.has_shortage = true;
-                Err(CommandError::ReplyTooLong)
+                Err(match is_too_long {
+                    true => CommandError::ReplyTooLong,
+                    false => CommandError::OutOfMemory,
+                })
             } else if self.has_shortage
                 && queued.spec.is_write()
                 && !Bug::WritesAfterRefusedRead.is_on()
@@ -676,6 +686,7 @@ impl Transaction {
         self.executed_count = 0;
         self.claim = None;
         self.has_shortage = false;
+        self.reply_room = ReplyRoom::default();
         self.queue = Queue::default();
     }
 }

@@ -275,6 +275,36 @@ def a_full_cache_computes_modest_replies(context):
         require(link.ok("DBSIZE") > count * 0.8, f"the weights have left {link.ok('DBSIZE')} of {count} keys")
 
 
+@check(timeout=120, **ONCE)
+def many_short_replies_evict_as_little_as_a_long_one(context):
+    value, count = os.urandom(10_000), 5_000
+    with context.serve(max_memory=LIMIT) as server, Connection(server.port, 60) as link:
+
+        def refill():
+            send_all(link, [("SET", number, os.urandom(20_000)) for number in range(3_500)])
+            send_all(link, [("DEL", "list", "stream"), ("RPUSH", "list", value), ("XADD", "stream", "*", "field", value)])
+            return link.ok("DBSIZE")
+
+        def require_kept(keys_count, what):
+            time.sleep(0.3)
+            require(link.ok("DBSIZE") > keys_count * 0.9, f"{what} has left {link.ok('DBSIZE')} of {keys_count} keys")
+
+        read, script = ("LRANGE", "list", 0, -1), ("EVAL", "return redis.call('lindex', KEYS[1], 0)", 1, "list")
+        # A slow script suspends its transaction.
+        slow = ("EVAL", "local sum = 0 for n = 1, 2e6 do sum = sum + n end return 1", 0)
+        cases = {"reads": [read] * count, "scripts": [script] * count, "suspended reads": [slow, *[read] * 50] * (count // 50)}
+        for what, commands in cases.items():
+            keys_count = refill()
+            *replies, deleted = transaction(link, [*commands, ("DEL", "list")])
+            require(not any(is_error(reply, "OOM") for reply in replies[:1_000]), "the first 10 MB are served")
+            require(is_error(replies[-1], "OOM") and is_error(deleted, "OOM"), f"the last replies: {deleted}")
+            require_kept(keys_count, f"a transaction of {what}")
+        keys_count = refill()
+        equal(len(link.ok("XREAD", "STREAMS", *["stream"] * 1_000, *[0] * 1_000)), 1_000, "streams in 10 MB")
+        require(is_error(link.call("XREAD", "STREAMS", *["stream"] * count, *[0] * count), "OOM"), "50 MB of entries")
+        require_kept(keys_count, "XREAD")
+
+
 @check(timeout=60, **ONCE)
 def the_queue_of_a_key_is_counted_once(context):
     used = []
