@@ -702,8 +702,26 @@ fn is_stateless(spec: &CommandSpec) -> bool {
 
 /// Whether a command is left out once the reply is too long: one that may reply with stored data.
 fn may_reply_much(spec: &CommandSpec, args: &[&[u8]]) -> bool {
-    const LISTING: [&str; 7] = [
-        "|cat", "|dump", "|get", "|getuser", "|list", "|log", "|users",
+    const LISTING: &[&str] = &[
+        "|cat",
+        "|dump",
+        "|genpass",
+        "|get",
+        "|getname",
+        "|getuser",
+        "|histogram",
+        "|history",
+        "|info",
+        "|latest",
+        "|list",
+        "|log",
+        "|stats",
+        "|trackinginfo",
+        "|users",
+        "|whoami",
+        "overview",
+        "prefixes",
+        "role",
     ];
     match spec.scope {
         // Most of those that scripts can't call change the connection or the server.

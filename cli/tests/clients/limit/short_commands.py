@@ -293,16 +293,22 @@ def many_short_replies_evict_as_little_as_a_long_one(context):
         # A slow script suspends its transaction.
         slow = ("EVAL", "local sum = 0 for n = 1, 2e6 do sum = sum + n end return 1", 0)
         cases = {"reads": [read] * count, "scripts": [script] * count, "suspended reads": [slow, *[read] * 50] * (count // 50)}
+        link.ok("CLIENT", "SETNAME", "n" * 1_000)
+        cases |= {word: [("CLIENT", word)] * 30_000 for word in ("INFO", "GETNAME")}
         for what, commands in cases.items():
             keys_count = refill()
             *replies, deleted = transaction(link, [*commands, ("DEL", "list")])
-            require(not any(is_error(reply, "OOM") for reply in replies[:1_000]), "the first 10 MB are served")
+            require(not any(is_error(reply, "OOM") for reply in replies[:1_000]), "the first replies are served")
             require(is_error(replies[-1], "OOM") and is_error(deleted, "OOM"), f"the last replies: {deleted}")
             require_kept(keys_count, f"a transaction of {what}")
         keys_count = refill()
         equal(len(link.ok("XREAD", "STREAMS", *["stream"] * 1_000, *[0] * 1_000)), 1_000, "streams in 10 MB")
         require(is_error(link.call("XREAD", "STREAMS", *["stream"] * count, *[0] * count), "OOM"), "50 MB of entries")
         require_kept(keys_count, "XREAD")
+        link.ok("GEOADD", "places", 13.361389, 38.115556, "a")
+        equal(len(link.ok("GEOPOS", "places", *"a" * 100_000)), 100_000, "positions in 6 MB")
+        require(is_error(link.call("GEOPOS", "places", *"a" * 400_000), "OOM"), "23 MB of positions")
+        require_kept(keys_count, "GEOPOS")
 
 
 @check(timeout=60, **ONCE)

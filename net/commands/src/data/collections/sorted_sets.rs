@@ -44,7 +44,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("zscore", 3), Group::SortedSet, FAST, READ, score_of_one)
         .syntax("key member")
         .docs("1.2.0", "O(log N)", "Read a member's score"),
-    read(("zmscore", -3), Group::SortedSet, FAST, READ, |call| reply_for_each_name(call, SortedSet, reply_score_of))
+    read(("zmscore", -3), Group::SortedSet, FAST, READ, scores)
         .syntax("key member...")
         .docs("6.2.0", "O(log N) for each member", "Read the scores of several members"),
     read(("zrank", -3), Group::SortedSet, FAST, READ, |call| rank(call, Direction::Forward))
@@ -199,6 +199,12 @@ fn score_of_one(call: &mut Call<'_>) -> Replied {
             Ok(())
         },
     )
+}
+
+fn scores(call: &mut Call<'_>) -> Replied {
+    const SCORE_REPLY_BYTES: usize = 31;
+    call.reserve_reply(call.args[1], call.args[2..].len() * SCORE_REPLY_BYTES)?;
+    reply_for_each_name(call, SortedSet, reply_score_of)
 }
 
 fn reply_score_of(set: Option<&Collection<'_>>, member: &[u8], reply: &mut dyn ValueSink) {

@@ -15,6 +15,9 @@ use crate::arguments::is;
 use crate::table::declare::*;
 
 const READ: Keys = Keys::first(&["RO", "access"]);
+/// The longest answers for one member.
+const GEOHASH_REPLY_BYTES: usize = 18;
+const POSITION_REPLY_BYTES: usize = 60;
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -24,10 +27,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("geodist", -4), Group::Geo, SLOW, READ, distance)
         .syntax("key member member [M|KM|FT|MI]")
         .docs("3.2.0", "O(log N)", "Measure the distance between two places"),
-    read(("geohash", -2), Group::Geo, SLOW, READ, |call| reply_each(call, reply_geohash))
+    read(("geohash", -2), Group::Geo, SLOW, READ, |call| reply_each(call, GEOHASH_REPLY_BYTES, reply_geohash))
         .syntax("key [member]...")
         .docs("3.2.0", "O(log N) for each place", "Read the geohashes of places"),
-    read(("geopos", -2), Group::Geo, SLOW, READ, |call| reply_each(call, reply_position))
+    read(("geopos", -2), Group::Geo, SLOW, READ, |call| reply_each(call, POSITION_REPLY_BYTES, reply_position))
         .syntax("key [member]...")
         .docs("3.2.0", "O(log N) for each place", "Read the coordinates of places"),
 ];
@@ -103,7 +106,12 @@ fn points_of(call: &mut Call<'_>, names: &[&[u8]]) -> Parsed<Vec<Option<Point>>>
     Ok(found.unwrap_or_else(|| vec![None; names.len()]))
 }
 
-fn reply_each(call: &mut Call<'_>, write: fn(Option<Point>, &mut dyn ValueSink)) -> Replied {
+fn reply_each(
+    call: &mut Call<'_>,
+    bytes_each: usize,
+    write: fn(Option<Point>, &mut dyn ValueSink),
+) -> Replied {
+    call.reserve_reply(call.args[1], call.args[2..].len() * bytes_each)?;
     let points = points_of(call, &call.args[2..])?;
     call.reply.array(points.len());
     points
