@@ -23,7 +23,7 @@ impl ReplyRoom {
             // A few short replies may still follow a long one that has taken all the room.
             false => self
                 .bytes_max
-                .or(NonZeroUsize::new(bytes + SHORT_REPLY_BYTES)),
+                .or_else(|| NonZeroUsize::new(bytes + SHORT_REPLY_BYTES)),
         };
         self.bytes_max.is_none_or(|max| bytes <= max.get())
     }
