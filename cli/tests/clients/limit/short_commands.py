@@ -163,6 +163,8 @@ def what_fits_is_answered_across_nodes(context):
         keys = [f"{tag}{number}" for number in range(3_500) for tag in tags]
         send_all(link, [("SET", key, os.urandom(20_000)) for key in keys])
         link.ok("SADD", own + "set", *(f"{number:01000}" for number in range(400)))
+        # The buffers of the forwarded load can still cost keys, and only the reads are to be judged.
+        time.sleep(1)
         count = link.ok("DBSIZE")
         equal(sum(map(len, link.ok("MGET", *keys[-300:]))), 6 * 10**6, "MGET on full nodes")
         equal(len(link.ok("SUNION", other + "none", *[own + "set"] * 50)), 400, "SUNION on full nodes")
