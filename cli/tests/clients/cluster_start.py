@@ -133,6 +133,7 @@ def another_secret(context):
             stranger = cluster.make_node()
             stranger.flags.update(cluster_secret_file=secret, bootstrap_expect=None)
             stranger.start(wait=False)
+            wait_until(lambda node=stranger: "secret" in node.server.log_tail(200).lower(), 15, "its log names the secret")
             end = time.monotonic() + PATIENCE_SECONDS
             while time.monotonic() < end and stranger.is_running:
                 require(not stranger.is_ready(), "it is ready")
@@ -141,8 +142,6 @@ def another_secret(context):
                 require(node.map_address in names_of(node), f"{node} does not name itself")
                 require(stranger.map_address not in names_of(node), f"{node} takes it for a member")
                 require(node.call("GET", "k") == b"v", f"{node} does not serve")
-            require("secret" in stranger.server.log_tail(200).lower(),
-                    f"nothing about the secret:\n{stranger.server.log_tail()}")
             if stranger.is_running:
                 stranger.kill()
         cluster.wait_ready(owners=2)

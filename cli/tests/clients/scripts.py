@@ -483,7 +483,11 @@ def bounds_of_time(context):
         equal(link.call("EVAL", "return redis.call('set', 'k', 'v')", 0), b"OK")
         with Connection(server.port) as hearing:
             hearing.ok("SUBSCRIBE", "begun")
-            slow = "redis.call('publish', 'begun', 1) for i = 1, 5e7 do end return redis.call('set', 'k', 'w')"
+            slow = """local function now() local time = redis.call('time') return time[1] + time[2] / 1e6 end
+                local over = now() + 0.5
+                redis.call('publish', 'begun', 1)
+                while now() < over do end
+                return redis.call('set', 'k', 'w')"""
             link.send(encode("EVAL", slow, 1, "k"))
             hearing.reply()
         equal([other.call("GET", "k") for other in crowd], [b"w"] * 8, "who waited for a script")

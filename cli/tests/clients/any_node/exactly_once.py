@@ -67,7 +67,8 @@ def through_kills(context):
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def a_repeated_long_script_that_is_refused_stays_unknown(context):
     """Its forwarding node becomes the primary and runs it. OOM would say that the lost primary has written nothing."""
-    script = "for _ = 1, 3e7 do end return redis.error_reply(ARGV[1])"
+    # Well above the 1 ms of a long script, and far below the seconds that a forwarded command may take.
+    script = "for _ = 1, 2e6 do end return redis.error_reply(ARGV[1])"
     with Cluster(context, 3) as cluster:
         primary, replica, _ = by_role(cluster)
         with replica.connect(30) as refused, replica.connect(30) as failing:

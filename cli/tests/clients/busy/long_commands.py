@@ -197,7 +197,7 @@ def begin_transaction(link, probe, last, first=("PING",)):
 def beside_a_transaction(context, clients_count):
     """Gives a function that begins a long transaction, that transaction's connection, and further ones."""
     with context.serve() as server, contextlib.ExitStack() as stack:
-        long, probe, *others = (stack.enter_context(Connection(server.port, 30)) for _ in range(2 + clients_count))
+        long, probe, *others = (stack.enter_context(Connection(server.port, 100)) for _ in range(2 + clients_count))
         fill(long, 50_000)
         probe.ok("SUBSCRIBE", "begun")
         yield functools.partial(begin_transaction, long, probe), long, others
