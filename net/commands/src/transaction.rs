@@ -621,7 +621,7 @@ impl Transaction {
             let has_room = self.reply_room.allows(written - reply_start, shards);
             self.has_shortage |= shards.take_shortage();
             let is_too_long = written > bytes_max || reply.memory_for(0, 0) == usize::MAX;
-            let permitted = if (is_too_long || !has_room) && may_reply_much(queued.spec, &args) {
+            let permitted = if (is_too_long || !has_room) && queued.spec.may_reply_much(&args) {
                 self.has_shortage = true;
                 Err(match is_too_long {
                     true => CommandError::ReplyTooLong,
@@ -698,39 +698,6 @@ fn is_stateless(spec: &CommandSpec) -> bool {
             spec.id,
             CommandId::ECHO | CommandId::PING | CommandId::PUBLISH | CommandId::TIME
         )
-}
-
-/// Whether a command is left out once the reply is too long: one that may reply with stored data.
-fn may_reply_much(spec: &CommandSpec, args: &[&[u8]]) -> bool {
-    const LISTING: &[&str] = &[
-        "|cat",
-        "|dump",
-        "|genpass",
-        "|get",
-        "|getname",
-        "|getuser",
-        "|histogram",
-        "|history",
-        "|info",
-        "|latest",
-        "|list",
-        "|log",
-        "|stats",
-        "|trackinginfo",
-        "|users",
-        "|whoami",
-        "overview",
-        "prefixes",
-        "role",
-    ];
-    match spec.scope {
-        // Most of those that scripts can't call change the connection or the server.
-        Scope::Connection if spec.flags.contains(Flags::NO_SCRIPT) => {
-            LISTING.iter().any(|end| spec.name.ends_with(end))
-        }
-        Scope::Connection => !spec.flags.contains(Flags::FAST),
-        _ => spec.returns_data(args),
-    }
 }
 
 fn fail(error: &CommandError, reply: &mut dyn ValueSink) -> Outcome {

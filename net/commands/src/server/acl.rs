@@ -19,6 +19,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("6.0.0", "That of the subcommand", "Manage users and their rights"),
     server(("acl|cat", -2), Group::Server, SESSION,
         |args| Ok(Command::Acl(AclCommand::Cat { category: option(args)? })))
+        .replies_with_data()
         .syntax("[category]")
         .docs("6.0.0", "O(commands)", "List all ACL categories, or the commands in one category"),
     server(("acl|deluser", -3), Group::Server, OPERATOR,
@@ -30,18 +31,22 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("user command [argument]...")
         .docs("7.0.0", "O(rules)", "Tell whether a user would be allowed to run a command"),
     server(("acl|genpass", -2), Group::Server, SESSION, gen_pass)
+        .replies_with_data()
         .syntax("[bits]")
         .docs("6.0.0", "O(1)", "Make a random password"),
     server(("acl|getuser", 3), Group::Server, OPERATOR, |args| Ok(Command::Acl(AclCommand::GetUser { name: args[2] })))
+        .replies_with_data()
         .syntax("user")
         .docs("6.0.0", "O(rules)", "Describe one user"),
     server(("acl|help", 2), Group::Server, ALWAYS, help)
         .docs("6.0.0", "O(1)", "List the subcommands"),
     server(("acl|list", 2), Group::Server, OPERATOR, |_| Ok(Command::Acl(AclCommand::List)))
+        .replies_with_data()
         .docs("6.0.0", "O(users)", "Describe all users, as lines of an ACL file"),
     server(("acl|load", 2), Group::Server, OPERATOR, |_| Ok(Command::Acl(AclCommand::Load)))
         .docs("6.0.0", "O(users)", "Replace the users with those of the ACL file"),
     server(("acl|log", -2), Group::Server, OPERATOR, log)
+        .replies_with_data()
         .syntax("[count|RESET]")
         .docs("6.0.0", "O(count)", "Show or clear the log of recently denied requests"),
     server(("acl|save", 2), Group::Server, OPERATOR, |_| Ok(Command::Acl(AclCommand::Save)))
@@ -51,8 +56,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("user [rule]...")
         .docs("6.0.0", "O(users + rules)", "Apply rules to a user, which is created if missing"),
     server(("acl|users", 2), Group::Server, OPERATOR, |_| Ok(Command::Acl(AclCommand::Users)))
+        .replies_with_data()
         .docs("6.0.0", "O(users)", "Name all users"),
     server(("acl|whoami", 2), Group::Server, SESSION, |_| Ok(Command::Acl(AclCommand::WhoAmI)))
+        .replies_with_data()
         .docs("6.0.0", "O(1)", "Name this connection's user"),
 ];
 

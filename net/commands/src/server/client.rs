@@ -24,15 +24,18 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("name")
         .docs("2.6.9", "O(1)", "Name this connection"),
     server(("client|getname", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::GetName)))
+        .replies_with_data()
         .docs("2.6.9", "O(1)", "Tell this connection's name"),
     server(("client|setinfo", 4), Group::Connection, SESSION, |args| client_set_info(&args[2..]))
         .syntax("(LIB-NAME name|LIB-VER version)")
         .ruled_like("client|setname")
         .docs("7.2.0", "O(1)", "Record which library this client uses"),
     server(("client|info", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::Info)))
+        .replies_with_data()
         .tips(&["nondeterministic_output"])
         .docs("6.2.0", "O(1)", "Describe this connection"),
     server(("client|list", -2), Group::Connection, OPERATOR, |args| client_list(&args[2..]))
+        .replies_with_data()
         .syntax("[TYPE (NORMAL|MASTER|REPLICA|PUBSUB)|ID client-id...]")
         .tips(&["nondeterministic_output"])
         .docs("2.4.0", "O(clients)", "Describe all connections"),
@@ -69,6 +72,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("(ON|OFF) [REDIRECT client-id] [BCAST [PREFIX prefix]...|OPTIN|OPTOUT] [NOLOOP]")
         .docs("6.0.0", "O(1) without prefixes", "Receive invalidations for a client-side cache"),
     server(("client|trackinginfo", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::TrackingInfo)))
+        .replies_with_data()
         .docs("6.2.0", "O(1)", "Describe this connection's CLIENT TRACKING settings"),
     server(("client|unpause", 2), Group::Connection, OPERATOR, |_| Ok(Command::Client(ClientCommand::Unpause)))
         .docs("6.2.0", "O(clients)", "End CLIENT PAUSE"),

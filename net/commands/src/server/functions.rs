@@ -21,6 +21,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .tips(AT_ALL)
         .docs("7.0.0", "O(N) with N functions", "Remove a library"),
     server(("function|dump", 2), Group::Scripting, ASKS, |_| Ok(Command::Function(FunctionCommand::Dump)))
+        .replies_with_data()
         .docs("7.0.0", "O(N) with N bytes in all libraries", "Encode all libraries for FUNCTION RESTORE"),
     server(("function|flush", -2), Group::Scripting, CHANGES, flush)
         .syntax("[ASYNC|SYNC]")
@@ -32,6 +33,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
         .docs("7.0.0", "O(1)", "End the running functions and scripts that have not written"),
     server(("function|list", -2), Group::Scripting, ASKS, list)
+        .replies_with_data()
         .syntax("[LIBRARYNAME pattern] [WITHCODE]")
         .tips(&["nondeterministic_output_order"])
         .docs("7.0.0", "O(N) with N functions", "Describe libraries and their functions"),
@@ -46,6 +48,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .tips(AT_ALL)
         .docs("7.0.0", "O(N) with N bytes in the libraries", "Add the libraries of a FUNCTION DUMP"),
     server(("function|stats", 2), Group::Scripting, ASKS.and(Flags::ALLOW_BUSY), |_| Ok(Command::Function(FunctionCommand::Stats)))
+        .replies_with_data()
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
         .docs("7.0.0", "O(1)", "Tell which function is running, and count the libraries"),
 ];

@@ -53,6 +53,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     container("config", Group::Server)
         .docs("2.0.0", "That of the subcommand", "Read and change settings"),
     server(("config|get", -3), Group::Server, OPERATOR, |args| Ok(Command::ConfigGet { patterns: &args[2..] }))
+        .replies_with_data()
         .syntax("pattern...")
         .docs("2.0.0", "O(settings)", "Read the settings that match"),
     server(("config|set", -4), Group::Server, OPERATOR, |args| config_set(&args[2..]))
@@ -96,15 +97,18 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.8.13", "That of the subcommand", "Inspect the times of commands"),
     server(("latency|histogram", -2), Group::Server, OPERATOR,
         |args| Ok(Command::Latency(LatencyCommand::Histogram { names: &args[2..] })))
+        .replies_with_data()
         .syntax("[command]...")
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .docs("7.0.0", "O(commands)", "Show a histogram of each command's latency"),
     server(("latency|history", 3), Group::Server, OPERATOR,
         |args| Ok(Command::Latency(LatencyCommand::History { event: args[2] })))
+        .replies_with_data()
         .syntax("event")
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .docs("2.8.13", "O(1)", "List the times at which an event had a latency spike"),
     server(("latency|latest", 2), Group::Server, OPERATOR, |_| Ok(Command::Latency(LatencyCommand::Latest)))
+        .replies_with_data()
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .docs("2.8.13", "O(1)", "Tell each event's latest and highest latency"),
     server(("latency|reset", -2), Group::Server, OPERATOR,
@@ -128,6 +132,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     container("slowlog", Group::Server)
         .docs("2.2.12", "That of the subcommand", "Inspect slow commands"),
     server(("slowlog|get", -2), Group::Server, OPERATOR, |args| slowlog_get(&args[2..]))
+        .replies_with_data()
         .syntax("[count]")
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
         .docs("2.2.12", "O(count)", "List the latest slow commands"),
@@ -155,6 +160,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("[VERSION version]")
         .docs("5.0.0", "O(1)", "Tell the server's version"),
     server(("role", 1), Group::Server, SESSION.and(FAST), |_| Ok(Command::Role))
+        .replies_with_data()
         .only_categories(&[Category::Admin, Category::Dangerous])
         .docs("2.8.12", "O(1)", "Tell whether this is a primary, a replica or a Sentinel"),
     server(("shutdown", -1), Group::Server, OPERATOR.and(Flags::NO_MULTI).and(Flags::ALLOW_BUSY), shutdown)
@@ -172,6 +178,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     container("module", Group::Server)
         .docs("4.0.0", "That of the subcommand", "Ask for modules, of which there are none"),
     server(("module|list", 2), Group::Server, Flags::ADMIN.and(Flags::NO_SCRIPT), |_| Ok(Command::Modules))
+        .replies_with_data()
         .tips(&["nondeterministic_output_order"])
         .docs("4.0.0", "O(1)", "Reply with an empty list"),
     server(("module|help", 2), Group::Server, ALWAYS, help)

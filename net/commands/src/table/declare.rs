@@ -219,7 +219,7 @@ impl CommandSpec {
         self.may_take_steps()
     }
 
-    /// For a write that replies with what is stored, as a pop does.
+    /// For a write that replies with what is stored, as a pop does, and for a `NO_SCRIPT` command that lists something.
     pub(crate) const fn replies_with_data(self) -> Self {
         self.replies_with_data_if(|_| true)
     }

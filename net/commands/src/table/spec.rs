@@ -54,7 +54,7 @@ pub struct CommandSpec {
     pub(super) subcommands_count: u8,
     /// The first argument is the only key.
     pub has_one_key: bool,
-    /// For a write that may reply with stored data: whether it does with these arguments.
+    /// For a write or a `NO_SCRIPT` command that may reply with data: whether it does with these arguments.
     pub(super) replies_with_data: Option<Holds>,
     /// It may handle very many elements, and then leaves [`Steps`](fulmar_shard::Steps) if it can.
     pub may_take_steps: bool,
@@ -143,6 +143,18 @@ impl CommandSpec {
     /// The same for any command.
     pub fn replies_with_stored(&self, args: &[&[u8]]) -> bool {
         self.is_on_data() && self.returns_data(args)
+    }
+
+    /// Whether its reply may be long: stored data, or a listing of the server's state.
+    pub(crate) fn may_reply_much(&self, args: &[&[u8]]) -> bool {
+        match self.scope {
+            // Most of those that scripts can't call change the connection or the server.
+            Scope::Connection if self.flags.contains(Flags::NO_SCRIPT) => {
+                self.replies_with_data.is_some()
+            }
+            Scope::Connection => !self.flags.contains(Flags::FAST),
+            _ => self.returns_data(args),
+        }
     }
 
     /// Whether it is a write whose reply may be the only copy of what it has removed or replaced.
