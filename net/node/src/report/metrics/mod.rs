@@ -162,7 +162,7 @@ const TOTALS: [(&str, &str, Read); 26] = [
     ),
     (
         "pages_given_up",
-        "Memory pages of 64 KiB that were emptied to hold items of another size, or to stay below the memory limit",
+        "Memory pages of 64 KiB whose items were moved or evicted. A page holds items of similar size, and is emptied for items of another size, or to stay below the memory limit",
         |_, stats| stats.pages_given_up,
     ),
 ];
