@@ -63,4 +63,4 @@ groups:
         expr: fulmar_cluster_ready == 0
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} has not finished syncing"}
+        annotations: {summary: "{{ $labels.instance }} has not joined its cluster or not finished syncing"}

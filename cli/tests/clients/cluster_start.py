@@ -137,6 +137,7 @@ def another_secret(context):
             end = time.monotonic() + PATIENCE_SECONDS
             while time.monotonic() < end and stranger.is_running:
                 require(not stranger.is_ready(), "it is ready")
+                require(stranger.metrics().get("fulmar_cluster_ready") == 0, "its metrics raise no alert")
                 time.sleep(0.1)
             for node in cluster.nodes[:2]:
                 require(node.map_address in names_of(node), f"{node} does not name itself")

@@ -141,7 +141,13 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         help,
         ConstGauge::new(unreachable_count as u64),
     );
-    let Some(view) = shared.views.current() else {
+    // A node that has never joined has no view, and must raise the alert too.
+    let view = shared.views.current();
+    let is_ready = (view.as_ref()).is_some_and(|view| view.cluster.status().is_ready)
+        && process.merges_count() == 0;
+    let help = "1 if this node is serving as a member and its copies are complete. A node that has rejoined the cluster must also have sent the keys that it still had to their primaries";
+    registry.register("ready", help, ConstGauge::new(u64::from(is_ready)));
+    let Some(view) = view else {
         return;
     };
     let (view, status) = (&view.cluster, view.cluster.status());
@@ -182,11 +188,6 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
             "refuses_writes",
             "1 if this node has no quorum and refuses writes",
             u64::from(status.refuses_writes),
-        ),
-        (
-            "ready",
-            "1 if this node is serving as a member and its copies are complete. A node that has rejoined the cluster must also have sent the keys that it still had to their primaries",
-            u64::from(status.is_ready && process.merges_count() == 0),
         ),
     ] {
         let gauge = Gauge::<u64, AtomicU64>::default();
