@@ -20,7 +20,7 @@ pub(crate) const REPLY_BYTES_MAX: usize = COPIED_BYTES_MAX + 2_048;
 /// A core's copies take at most this fraction of its part of the memory limit, and at most so much.
 const MEMORY_DIVISOR: usize = 32;
 const BYTES_MAX: usize = 8 << 20;
-/// While writes are refused for lack of memory.
+/// On a full node that may have nothing to evict.
 const FULL_BYTES_MAX: usize = 64 << 10;
 /// What a copy takes beside its arguments and its reply.
 const OVERHEAD_BYTES: usize = 320;
