@@ -1,30 +1,42 @@
-# Prometheus rules for the alerts in docs/tasks/watch.md. The scrape job must be named "fulmar".
+# Prometheus rules for the alerts in docs/tasks/watch.md. The scrape job must be named "fulmar", except with the Helm chart's ServiceMonitor.
 groups:
   - name: fulmar
     rules:
       - alert: FulmarDown
-        expr: up{job="fulmar"} == 0
+        expr: up{job="fulmar"} == 0 or up{container="fulmar"} == 0
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} does not answer"}
       - alert: FulmarMemberSilent
-        expr: fulmar_cluster_members_heard < fulmar_cluster_members
+        # With a quorum, a silent member is removed within a second.
+        expr: fulmar_cluster_members_heard < fulmar_cluster_members or increase(fulmar_cluster_elections_total[10m]) > 0
         for: 10s
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} does not hear a member: a node or its network is gone"}
+        annotations: {summary: "{{ $labels.instance }} has lost a member: a node or its network is gone"}
       - alert: FulmarCopiesMissing
         expr: fulmar_cluster_shortage_copies > 0
         # Longer than --rebuild-delay and a rebuild.
         for: 10m
         labels: {severity: critical}
-        annotations: {summary: "{{ $value }} copies are missing: another loss would cost data"}
+        annotations: {summary: "{{ $value }} ranges have too few copies: another loss would cost data"}
       - alert: FulmarZoneAtRisk
         expr: fulmar_cluster_shortage_zones > 0
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "The loss of a zone would cost data"}
+        annotations: {summary: "{{ $value }} ranges have two copies in one zone"}
       - alert: FulmarDataLost
-        expr: increase(fulmar_cluster_lost_ranges_total[10m]) > 0 or increase(fulmar_cluster_writes_behind_total[10m]) > 0 or increase(fulmar_cluster_writes_given_up_total[10m]) > 0 or increase(fulmar_cluster_rolled_back_ranges_total[10m]) > 0 or increase(fulmar_cluster_unmerged_keys_total[10m]) > 0
+        # A loss that is counted before a node's first scrape shows no increase.
+        expr: |
+          increase(fulmar_cluster_lost_ranges_total[10m]) > 0
+          or increase(fulmar_cluster_writes_behind_total[10m]) > 0
+          or increase(fulmar_cluster_writes_given_up_total[10m]) > 0
+          or increase(fulmar_cluster_rolled_back_ranges_total[10m]) > 0
+          or increase(fulmar_cluster_unmerged_keys_total[10m]) > 0
+          or (
+            fulmar_cluster_lost_ranges_total + fulmar_cluster_writes_behind_total + fulmar_cluster_writes_given_up_total
+            + fulmar_cluster_rolled_back_ranges_total + fulmar_cluster_unmerged_keys_total > 0
+            and fulmar_uptime_seconds < 600
+          )
         labels: {severity: critical}
         annotations: {summary: "A failover, partition or crash has lost data at {{ $labels.instance }}"}
       - alert: FulmarSnapshotFailed
@@ -32,7 +44,8 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} could not save: a restart would lose data"}
       - alert: FulmarNoQuorum
-        expr: fulmar_cluster_provisional == 1 or fulmar_cluster_refuses_writes == 1
+        # The last condition is for a restarted node, which does not serve until it has had a quorum.
+        expr: fulmar_cluster_provisional == 1 or fulmar_cluster_refuses_writes == 1 or 2 * fulmar_cluster_members_heard < fulmar_cluster_members
         for: 10s
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} cannot reach a quorum"}
@@ -52,7 +65,8 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "A failover of {{ $labels.instance }} would lose {{ $value }} ms of writes"}
       - alert: FulmarManyFailovers
-        expr: increase(fulmar_cluster_elections_total[30m]) > 2
+        # increase() extrapolates, so two failovers can count as slightly more than 2.
+        expr: increase(fulmar_cluster_elections_total[30m]) > 2.5
         labels: {severity: warning}
         annotations: {summary: "Many failovers: unless machines have failed, CPUs or the network are overloaded"}
       - alert: FulmarHandOversAborted

@@ -393,6 +393,10 @@ impl Process {
             .sum()
     }
 
+    pub(crate) fn uptime_seconds(&self, now: fulmar_shard::Now) -> u64 {
+        (now.time.0 - self.started.time.0) / 1_000
+    }
+
     /// How many merges it has yet to send. Until there are none, the cluster may lack keys or serve invalidated values.
     pub(crate) fn merges_count(&self) -> u64 {
         self.total(|counters| &counters.merges)

@@ -45,7 +45,7 @@ pub(crate) fn node_facts(process: &Process, now: Now) -> NodeFacts {
         http_port: process.http_port,
         memcached_port: process.config.memcached.port,
         shards_count: process.cores.len(),
-        uptime_seconds: (now.time.0 - process.started.time.0) / 1_000,
+        uptime_seconds: process.uptime_seconds(now),
         resident_bytes: facts.resident_bytes,
         cpu_system_us: facts.cpu_system_us,
         cpu_user_us: facts.cpu_user_us,

@@ -38,9 +38,7 @@ pub(crate) fn risks(overview: &Value) -> Vec<String> {
     );
     add(
         copies > 0,
-        &format!(
-            "{copies} copies of ranges are missing. The loss of another node could lose keys."
-        ),
+        &format!("{copies} ranges have too few copies. The loss of another node could lose keys."),
     );
     add(
         copies == 0 && zones > 0,

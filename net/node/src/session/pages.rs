@@ -54,6 +54,7 @@ pub(super) fn answer(
 ) {
     let process = context.dispatcher.process();
     let user = || process.access.users().get(&options.user).cloned();
+    let now = context.dispatcher.now();
     let mut encoder = Encoder::new(form, context.output.writer());
     match page {
         Page::Healthz => encoder.page(Status::Ok, ContentType::Json, br#"{"status":"ok"}"#),
@@ -81,7 +82,7 @@ pub(super) fn answer(
             None => encoder.refuse(Status::Forbidden, "the user was deleted"),
         },
         Page::Metrics => {
-            let text = metrics::render(process, user().as_deref());
+            let text = metrics::render(process, user().as_deref(), now);
             encoder.page(Status::Ok, ContentType::OpenMetrics, text.as_bytes());
         }
     }

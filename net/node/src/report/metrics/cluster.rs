@@ -65,7 +65,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "divergences",
-            "Times that this node served clients as part of a minority, and the minority's version of the data was later discarded",
+            "Times that this node stopped serving clients as part of a minority. The minority's writes are then discarded, except after fulmar cluster adopt",
             counts.divergences,
         ),
         (
@@ -115,7 +115,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "unmerged_keys",
-            "Keys that this node still had when it rejoined the cluster, but could not restore. Clients had written them in the meantime, they were too old or too large, or their database no longer existed",
+            "Keys that this node still had when it rejoined the cluster, but could not restore. Clients had written them in the meantime, they were too old or too large, or their database no longer existed. A primary also counts its own keys that were deleted or lost elements when such a node returned",
             replication.counts.unmerged_keys,
         ),
     ] {
@@ -135,7 +135,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
     let help = "1 if this node can reach a member only through a third node. The label node names the member, and the label relay names the third node";
     registry.register("detour", help, detours);
     let unreachable_count = shared.detours.unreachable().len();
-    let help = "Members to which this node can't open a connection, not even through a third node";
+    let help = "Members whose heartbeats arrive, but to which this node can't open a connection, not even through a third node";
     registry.register(
         "members_unreachable",
         help,
@@ -144,6 +144,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
     // A node that has never joined has no view, and must raise the alert too.
     let view = shared.views.current();
     let is_ready = (view.as_ref()).is_some_and(|view| view.cluster.status().is_ready)
+        && shared.admin.is_synced()
         && process.merges_count() == 0;
     let help = "1 if this node is serving as a member and its copies are complete. A node that has rejoined the cluster must also have sent the keys that it still had to their primaries";
     registry.register("ready", help, ConstGauge::new(u64::from(is_ready)));

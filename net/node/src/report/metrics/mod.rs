@@ -16,12 +16,12 @@ use std::sync::atomic::AtomicU64;
 use fulmar_commands::acl::User;
 use fulmar_commands::table::COMMANDS;
 use fulmar_engine::{Database, Stats};
-use fulmar_shard::Account;
+use fulmar_shard::{Account, Now};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
@@ -129,7 +129,11 @@ const TOTALS: [(&str, &str, Read); 26] = [
         "Commands that were delayed because their ACL user had exceeded a rate limit",
         |handle, _| count(handle, |c| &c.delayed_commands),
     ),
-    ("hits", "Reads that found their key", |_, stats| stats.hits),
+    (
+        "hits",
+        "Reads that found their key, except those in fulmar_cluster_hot_copy_reads_total",
+        |_, stats| stats.hits,
+    ),
     ("misses", "Reads that did not find their key", |_, stats| {
         stats.misses
     }),
@@ -249,7 +253,7 @@ const LEVELS: [(&str, &str, Read); 15] = [
 ];
 
 /// The page's text, for this user if there is one.
-pub(crate) fn render(process: &Process, user: Option<&User>) -> String {
+pub(crate) fn render(process: &Process, user: Option<&User>, now: Now) -> String {
     let mut registry = Registry::with_prefix("fulmar");
     let cores = process
         .cores
@@ -312,6 +316,11 @@ pub(crate) fn render(process: &Process, user: Option<&User>) -> String {
         "Open client connections, including HTTP connections",
         clients,
     );
+    registry.register(
+        "uptime_seconds",
+        "Time since the server started",
+        ConstGauge::new(process.uptime_seconds(now)),
+    );
     let server = [
         ("version", env!("CARGO_PKG_VERSION")),
         ("io", process.io.name()),
@@ -358,10 +367,14 @@ fn register_commands(process: &Process, registry: &mut Registry) {
             }
         }
     }
-    registry.register("commands", "Commands executed", calls);
+    registry.register(
+        "commands",
+        "Commands executed. A forwarded command counts on both nodes",
+        calls,
+    );
     registry.register(
         "command_errors",
-        "Commands that were answered with an error",
+        "Commands that were answered with an error. If forwarding fails, the command counts in fulmar_cluster_forwards_failed_total instead",
         errors,
     );
 }
