@@ -8,7 +8,7 @@ use redis::{ConnectionAddr, IntoConnectionInfo};
 #[derive(Args, Clone, Debug, Default)]
 #[expect(missing_docs, reason = "clap would show them as a command's help")]
 pub struct Login {
-    /// User to authenticate as [default: default]
+    /// User to authenticate as, if a password is given [default: default]
     #[arg(long, value_name = "NAME", env = "FULMAR_USER")]
     pub user: Option<String>,
     /// Password to authenticate with

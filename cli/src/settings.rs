@@ -202,8 +202,8 @@ pub(crate) struct Settings {
     /// Return free memory to the operating system after it has been unused for this long; 0 means never [default: 10]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_RETURN_MEMORY_AFTER")]
     return_memory_after: Option<u32>,
-    /// Disconnect a client once its unread replies and its waiting commands together exceed this size; 0 selects the default
-    /// [default: a quarter of --max-memory]
+    /// Disconnect a client that keeps sending without reading, once its replies and waiting commands exceed this size; 0 selects
+    /// the default [default: a quarter of --max-memory at the start]
     #[arg(long, value_name = "SIZE", env = "FULMAR_CLIENT_OUTPUT_BUFFER_LIMIT")]
     client_output_buffer_limit: Option<Size>,
     /// Maximum number of connected clients [default: 10000]
@@ -227,7 +227,7 @@ pub(crate) struct Settings {
         alias = "share"
     )]
     shares: Option<Vec<String>>,
-    /// Compress strings with dictionaries trained on the stored values [default: auto]
+    /// Compress strings of 128 bytes to 16 KiB with dictionaries trained on the stored values [default: auto]
     #[arg(long, value_name = "WHEN", env = "FULMAR_COMPRESSION")]
     compression: Option<choices::Compression>,
     /// Comma-separated key prefixes whose values are never compressed or used to train dictionaries
@@ -262,7 +262,7 @@ pub(crate) struct Settings {
     /// [default: 300, plus --snapshot-every, plus twice the time that saving takes; no limit for protected keys]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_MAX_AGE")]
     snapshot_max_age: Option<u32>,
-    /// Serve clients while the snapshot loads, unless all keys may be protected; not for cluster nodes. Reading an evictable key that is not loaded yet is a miss; the most recently used keys load first
+    /// Serve clients while the snapshot loads, unless all keys may be protected; not for cluster nodes. The most recently used keys load first, and a key that is not loaded yet is a miss. Protected keys and some commands, such as SCAN and LPUSH, get the error LOADING
     #[arg(
         long,
         env = "FULMAR_SERVE_WHILE_LOADING",
@@ -281,7 +281,7 @@ pub(crate) struct Settings {
         allow_hyphen_values = true
     )]
     prefix_separators: Option<String>,
-    /// Reads and writes per second at which a key counts as hot; 0 disables detection [default: 1000]
+    /// Requests per second at which a key counts as hot; each 16 KiB of a reply counts as one more request. 0 disables detection [default: 1000]
     #[arg(long, value_name = "N", env = "FULMAR_HOT_KEY_RPS")]
     hot_key_rps: Option<u32>,
     /// How long a write to a hot key waits for an unresponsive node that has cached the key, at most 1000; with 0, nodes don't cache hot keys [default: 250]
@@ -317,7 +317,7 @@ pub(crate) struct Settings {
     )]
     #[serde(alias = "lua_time_limit")]
     busy_reply_threshold: Option<i64>,
-    /// End scripts that run this long, without undoing their writes; 0 means never [default: 30000]
+    /// End scripts that run this long, without undoing their writes; 0 means no limit. A script that delays a failover gets only 1 s [default: 30000]
     #[arg(long, value_name = "MS", env = "FULMAR_SCRIPT_TIME_LIMIT")]
     script_time_limit: Option<i64>,
     /// Number of keys tracked for client-side caching; 0 means no limit [default: 1000000]
@@ -418,8 +418,8 @@ pub(crate) struct Settings {
     /// [default: error]
     #[arg(long, value_name = "MODE", env = "FULMAR_UNANSWERED_WRITES")]
     unanswered_writes: Option<UnansweredWrites>,
-    /// In the layout spread, how long to wait for a missing node before its copies are rebuilt on other nodes. In whole, how
-    /// long to wait if no complete copy is left. The cluster waits longer for a node that is saving or loading a snapshot [default: 60]
+    /// In the layout spread, how long to wait for a missing node before its copies are rebuilt, unless CONFIRM replicas
+    /// needs them at once. In whole, how long to wait if no complete copy is left. The cluster waits longer for a node that is saving or loading a snapshot [default: 60]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_REBUILD_DELAY")]
     rebuild_delay: Option<u64>,
     /// Total time that a stopping node waits for others to take over its keys. It then stops anyway, with exit code 4 if

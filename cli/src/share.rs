@@ -32,7 +32,7 @@ pub(crate) enum Action {
 pub(crate) struct Rule {
     /// Name of the share; 'default' holds all keys that belong to no other share
     name: String,
-    /// Include the keys with this prefix; may be repeated
+    /// Include the keys with this prefix, unless another share has their database or a longer prefix; may be repeated
     #[arg(long)]
     prefix: Vec<OsString>,
     /// Include all keys of this database; may be repeated

@@ -92,7 +92,7 @@ pub(crate) struct Args {
     #[arg(long, short = 'd', value_name = "SECONDS", value_parser = parse_duration_nonzero)]
     pub(crate) duration: Option<Duration>,
 
-    /// Stop after exactly N measured requests, or after --duration if that comes first.
+    /// Stop after N measured requests, or after --duration if that comes first. With --rate, a slow target may get fewer.
     #[arg(long, short = 'n', value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) requests: Option<u64>,

@@ -36,7 +36,7 @@ pub(crate) struct Import {
         conflicts_with = "file"
     )]
     from: Option<String>,
-    /// CA certificates used to verify the source (PEM) [default: the system's]
+    /// CA certificates used to verify the source (PEM); with memcached://, this turns TLS on [default: the system's]
     #[arg(long, value_name = "FILE", conflicts_with = "file")]
     from_ca_cert_file: Option<PathBuf>,
     /// Client certificate presented to the source (PEM)

@@ -54,7 +54,7 @@ fn tools() {
         "# Tools\n\n\
         This page lists the subcommands of `fulmar`, except `serve`, which has [its own page](settings.md).\n\
         The tools exit with 0 on success, 1 if the check or operation\n\
-        failed, 2 for invalid arguments, 3 after an error such as an unreachable node, and 130 if Ctrl-C interrupts their work.\n\
+        failed, 2 if the command line can't be parsed, 3 after an error such as a rejected value or an unreachable node, and 130 if Ctrl-C interrupts their work.\n\
         Ctrl-C ends only the tool: an operation that the cluster has already begun, such as a drain or a rebalance, continues.\n\n\
         ## Connecting\n\nAll tools that talk to a server take these arguments:\n",
     );

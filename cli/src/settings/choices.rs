@@ -30,7 +30,7 @@ impl From<LayoutName> for Layout {
 pub(super) enum MinorityMode {
     /// Keep serving, and take over the ranges of unreachable nodes. In the layout whole, this needs a complete copy on this side of the partition
     Serve,
-    /// Refuse writes, and serve reads only of keys whose primary is on this side of the partition
+    /// Refuse writes; primaries and replicas on this side of the partition still serve their reads
     Refuse,
 }
 
