@@ -212,6 +212,9 @@ def chart_lint(context):
         helm("lint", "--strict", CHART, values=values)
     rendered = helm("template", CHART, values={"settings": {"shares": ["a DB 1", "b DB 2"]}})
     require('"a DB 1;b DB 2"' in rendered, "a list of shares is not joined as FULMAR_SHARES takes it")
+    rendered = helm("template", CHART, values={"image": {"tag": 20260109}, "settings": {"compression": False, "sampling": False}})
+    for wanted in (":20260109\n", r'COMPRESSION\s+value: "off"', r'SAMPLING\s+value: "no"'):
+        require(re.search(wanted, rendered), f"an unquoted value is not rendered as {wanted}")
 
 
 # ---- the Compose file

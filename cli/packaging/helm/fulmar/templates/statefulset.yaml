@@ -58,6 +58,14 @@
 {{- end }}
 {{- range $key, $value := .Values.settings }}
 {{- $key = replace "-" "_" $key }}
+{{- /* YAML reads an unquoted on, off, yes or no as a boolean. */}}
+{{- if kindIs "bool" $value }}
+{{- if has $key (list "compression" "log_level" "tls_auth_clients_user") }}
+{{- $value = ternary "on" "off" $value }}
+{{- else if has $key (list "protected_mode" "sampling" "tls_auth_clients" "tls_cluster" "tls_replication") }}
+{{- $value = ternary "yes" "no" $value }}
+{{- end }}
+{{- end }}
 {{- if hasSuffix "port" $key }}
 {{- fail (printf "settings.%s: the chart's ports are fixed; see also sentinel.enabled and memcached.enabled" $key) }}
 {{- else if eq $key "http_hosts" }}
@@ -65,6 +73,10 @@
 {{- else if not (kindIs "invalid" $value) }}
 {{- $_ := set $settings $key $value }}
 {{- end }}
+{{- end }}
+{{- $tag := .Values.image.tag | default .Chart.AppVersion }}
+{{- if and (kindIs "float64" $tag) (eq (floor $tag) $tag) }}
+{{- $tag = int64 $tag }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -123,7 +135,7 @@ spec:
       {{- end }}
       containers:
         - name: fulmar
-          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          image: {{ .Values.image.repository }}:{{ $tag }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [serve]
           # Variables and not flags, so that the probes see the same settings.
@@ -157,24 +169,25 @@ spec:
             - {name: {{ $name }}, containerPort: {{ $port }}}
             {{- end }}
           # The kubelet's own HTTP probes can't present a client certificate.
+          {{- $byPing := and .Values.tls.existingSecret (eq (include "fulmar.authClients" .) "yes") }}
           {{- $scheme := .Values.tls.existingSecret | empty | ternary "HTTP" "HTTPS" }}
-          {{- if and .Values.tls.existingSecret (eq (include "fulmar.authClients" .) "yes") }}
           livenessProbe:
+            {{- if $byPing }}
             exec: {command: [fulmar, ping]}
-            timeoutSeconds: 5
-          readinessProbe:
-            exec: {command: [fulmar, ping, --ready]}
-            periodSeconds: 2
-            timeoutSeconds: 5
-          {{- else }}
-          livenessProbe:
+            {{- else }}
             httpGet: {path: /-/healthz, port: http, scheme: {{ $scheme }}}
+            {{- end }}
             timeoutSeconds: 5
+            # A pod that hangs would otherwise get the hours that a drain may take.
+            terminationGracePeriodSeconds: {{ min $grace 600 }}
           readinessProbe:
+            {{- if $byPing }}
+            exec: {command: [fulmar, ping, --ready]}
+            {{- else }}
             httpGet: {path: /-/readyz, port: http, scheme: {{ $scheme }}}
+            {{- end }}
             periodSeconds: 2
             timeoutSeconds: 5
-          {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
