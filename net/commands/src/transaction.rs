@@ -27,7 +27,7 @@ use fulmar_shard::{
 
 use crate::guards::{self, WatchedKey, is_guard};
 use crate::server::ConnectionCommand;
-use crate::table::{CommandId, CommandSpec, Flags, Handler, Scope, lookup};
+use crate::table::{CommandId, CommandSpec, Handler, Scope, lookup};
 use crate::{Route, execute, route};
 
 mod admission;
