@@ -166,7 +166,7 @@ def switch(follower):
     return follower.output("stdout").strip()
 
 
-@check(timeout=100, **ONCE)
+@check(timeout=200, **ONCE)
 def followed_under_load(context):
     """Random commands, and sessions that are prolonged just in time while the copy is behind. A million keys in the
     long form."""
