@@ -9,7 +9,9 @@ groups:
         annotations: {summary: "{{ $labels.instance }} does not answer"}
       - alert: FulmarMemberSilent
         # With a quorum, a silent member is removed within a second.
-        expr: fulmar_cluster_members_heard < fulmar_cluster_members or increase(fulmar_cluster_elections_total[10m]) > 0
+        expr: |
+          fulmar_cluster_members_heard < fulmar_cluster_members
+          or (increase(fulmar_cluster_elections_total[10m]) > 0 and fulmar_cluster_members < max_over_time(fulmar_cluster_members[10m]))
         for: 10s
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has lost a member: a node or its network is gone"}
@@ -45,7 +47,10 @@ groups:
         annotations: {summary: "{{ $labels.instance }} could not save: a restart would lose data"}
       - alert: FulmarNoQuorum
         # The last condition is for a restarted node, which does not serve until it has had a quorum.
-        expr: fulmar_cluster_provisional == 1 or fulmar_cluster_refuses_writes == 1 or 2 * fulmar_cluster_members_heard < fulmar_cluster_members
+        expr: |
+          fulmar_cluster_provisional == 1
+          or fulmar_cluster_refuses_writes == 1
+          or (2 * fulmar_cluster_members_heard <= fulmar_cluster_members and fulmar_cluster_ready == 0)
         for: 10s
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} cannot reach a quorum"}

@@ -37,6 +37,7 @@ tests:
       - {series: 'fulmar_uptime_seconds{instance="a"}', values: 20+60x20}
       - {series: 'fulmar_cluster_members{instance="a"}', values: 3x20}
       - {series: 'fulmar_cluster_members_heard{instance="a"}', values: 1x5 3x15}
+      - {series: 'fulmar_cluster_ready{instance="a"}', values: 0x5 1x15}
       - {series: 'fulmar_cluster_rolled_back_ranges_total{instance="a"}', values: 600x20}
       - {series: 'fulmar_cluster_lost_ranges_total{instance="a"}', values: 0x20}
       - {series: 'fulmar_cluster_writes_behind_total{instance="a"}', values: 0x20}
@@ -50,6 +51,14 @@ tests:
           - {labels: '{alertname="FulmarMemberSilent"}', value: 1}
           - {labels: '{alertname="FulmarNoQuorum"}', value: 1}
       - {expr: 'ALERTS', eval_time: 15m, exp_samples: []}
+  - name: a restart of the whole cluster counts an election, but loses no member
+    interval: 1m
+    input_series:
+      - {series: 'fulmar_cluster_members{instance="a"}', values: 3x20}
+      - {series: 'fulmar_cluster_members_heard{instance="a"}', values: 3x20}
+      - {series: 'fulmar_cluster_elections_total{instance="a"}', values: 0x3 stale 1x15}
+    promql_expr_test:
+      - {expr: 'ALERTS', eval_time: 8m, exp_samples: []}
   - name: two failovers are not many
     interval: 1m
     input_series:
