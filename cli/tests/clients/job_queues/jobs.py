@@ -15,6 +15,11 @@ def announce(number):
     return number
 
 
+def patience_seconds(numbers):
+    """How long to wait for the last job. One worker is much slower than the producer, so most jobs are still queued by then."""
+    return 120 + len(numbers) // 40
+
+
 def celery(action, url, numbers):
     from celery import Celery
     app = Celery("jobs", broker=url, backend=url)
@@ -25,7 +30,7 @@ def celery(action, url, numbers):
         app.worker_main(["worker", "--pool=solo", "--without-mingle", "--without-gossip"])
         return
     results = [task.apply_async((number,), countdown=0.2 if number % 50 == 0 else None) for number in numbers]
-    assert results[-1].get(timeout=120) == numbers[-1]
+    assert results[-1].get(timeout=patience_seconds(numbers)) == numbers[-1]
 
 
 def rq(action, url, numbers):
@@ -34,7 +39,7 @@ def rq(action, url, numbers):
     from redis import Redis
     from rq import Queue, SimpleWorker
     from rq.rate_limit import RateLimit
-    queue = Queue(connection=Redis.from_url(url, socket_timeout=120))
+    queue = Queue(connection=Redis.from_url(url, socket_timeout=patience_seconds(numbers)))
     if action == "work":
         SimpleWorker([queue], connection=queue.connection).work(logging_level="WARNING")
         return
@@ -42,7 +47,7 @@ def rq(action, url, numbers):
     for number in numbers:
         options = {0: {"depends_on": job}, 3: {"job_id": f"job{number}", "unique": True}, 5: {"rate_limit": RateLimit("limit", 10)}}
         job = queue.enqueue("jobs.announce", number, **options.get(number % 10, {}))
-    assert job.latest_result(timeout=120).return_value == numbers[-1]
+    assert job.latest_result(timeout=patience_seconds(numbers)).return_value == numbers[-1]
 
 
 if __name__ == "__main__":
