@@ -222,6 +222,5 @@ def an_edited_file_gives_way_to_later_commands(context):
         first.call("SHARE", "SET", "pages", "PREFIX", "page:", "MAX", "4mb")
         last.start()
         cluster.wait_ready()
-        wait_until(lambda: state(last) == (b"OK", True), 15, "the restarted node has caught up")
         time.sleep(1)
         equal([state(node) for node in cluster.nodes], [(b"OK", True)] * 3, "the last password and the last rule")
