@@ -4,7 +4,7 @@ import random
 
 from checks import check
 from cluster import Cluster
-from harness import require
+from harness import require, wait_until
 from limit.conservation import ONCE, SCRIPT, has_error, in_transaction, pad
 from limit.full_memory import pipeline
 from resp import Connection
@@ -120,6 +120,44 @@ def swaps_are_undone(context):
     with context.serve() as server, Connection(server.port) as link:
         fail_after_swaps(link)
         require_unswapped(link)
+
+
+def fail_after_writes_to_stale_values(link, tag):
+    """Returns the keys. Each has an expired value in its grace time, which one caller is computing anew."""
+    writes = "SET @ new; DEL @; APPEND @ new; INCR @; RPUSH @ new; HSET @ new 1; SETITEM @ new; GUARD @ RENEW 0; COPY TAGother @"
+    keys = []
+    link.ok("SET", f"{tag}other", 1)
+    for number, write in enumerate(writes.replace("TAG", tag).split(";")):
+        keys.append(key := f"{tag}{number}")
+        link.ok("SETITEM", key, "old", "PX", 1, "GRACE", 600_000)
+        wait_until(lambda key=key: not link.ok("EXISTS", key), 5, "it expires")
+        require(link.ok("GUARD", key, "LOCK", 600_000)[0] == b"compute", "a caller is chosen")
+        words = [word for one in commands_of(f"GET {tag}other; {write}", key) for word in (len(one), *one)]
+        reply = link.call("EVAL", FAILING, 1, key, *words)
+        require("not enough memory" in reply, f"{write}: {reply}")
+    return keys
+
+
+def require_stale(link, keys):
+    for key in keys:
+        state, *_, value = link.ok("GUARD", key, "WAIT", 1)
+        require((state, value, link.ok("EXISTS", key)) == (b"stale", b"old", 0), f"{key} is {state}, with {value}")
+
+
+@check(timeout=60, **ONCE)
+def a_stale_value_and_its_lock_are_put_back(context):
+    with context.serve() as server, Connection(server.port) as link:
+        require_stale(link, fail_after_writes_to_stale_values(link, ""))
+
+
+@check(timeout=60, **ONCE)
+def a_replica_gets_a_stale_value_back(context):
+    with Cluster(context, 3) as cluster, cluster.nodes[0].connect() as link:
+        keys = fail_after_writes_to_stale_values(link, f"{{{cluster.key_of(cluster.nodes[1])}}}")
+        require(link.ok("WAIT", 1, 5_000) == 1, "the replica has the undo")
+        cluster.nodes[1].kill()
+        wait_until(lambda: not has_error(link.call("EXISTS", keys[0])), 30, "the replica takes over")
+        require_stale(link, keys)
 
 
 @check(timeout=60, **ONCE)

@@ -30,6 +30,8 @@ const IDLE_RECORDS_MAX: usize = 64;
 const PACKED_BYTES_MAX: usize = 4 << 10;
 /// What a record has room for at first, beside its key.
 const FIRST_BYTES: usize = 64;
+/// The length of a piece must fit in four bytes.
+const ROOM_MAX: usize = u32::MAX as usize / 2;
 
 /// What the keys of one shard were before some writes.
 #[derive(Default)]
@@ -42,6 +44,8 @@ pub struct UndoLog {
     origins: Vec<Database>,
     bytes_count: usize,
     bytes_max: usize,
+    /// A hidden value is in no reply, so nothing was reserved for it. It is saved only up to here.
+    hidden_bytes_max: usize,
     /// The number of records and of bytes when the log was last opened.
     opened_at: (usize, usize),
     /// The record that is being added to.
@@ -109,10 +113,13 @@ impl Shard {
 }
 
 impl UndoLog {
-    /// Records the next command, in about `bytes_max` more memory. One that `only_stores` returns no data.
-    pub fn open(&mut self, bytes_max: usize, only_stores: bool) {
-        self.only_stores = only_stores;
-        self.bytes_max = self.bytes_count + bytes_max.min(u32::MAX as usize / 2);
+    /// Records the next command in about `room` more memory. One that `returns_data` may take more, since it removes no
+    /// more than it has reserved for its reply.
+    pub fn open(&mut self, room: usize, returns_data: bool, stores: bool) {
+        let room = room.min(ROOM_MAX);
+        self.only_stores = stores && !returns_data;
+        self.hidden_bytes_max = self.bytes_count + room;
+        self.bytes_max = self.bytes_count + if returns_data { ROOM_MAX } else { room };
         self.opened_at = (self.records.len(), self.bytes_count);
         (self.is_open, self.recorded) = (true, Recorded::default());
     }
@@ -248,15 +255,22 @@ impl UndoLog {
         if !self.has_room(0) || found.is_some_and(|index| self.records[index].whole.is_some()) {
             return None;
         }
-        let item = cache.peek(key, now);
+        let (live, kept) = (cache.peek(key, now), cache.peek_any(key, now));
         self.current = found.unwrap_or_else(|| {
-            self.add_record(key, item.as_ref().map_or(Expiry::Never, expiry_of))
+            self.add_record(key, kept.as_ref().map_or(Expiry::Never, expiry_of))
         });
-        if item.is_none() {
-            self.records[self.current].whole = Some(Whole::Missing);
-            self.add_piece(0, |_| {});
+        match kept {
+            _ if live.is_some() => {}
+            // Any write replaces a hidden value. One that does not fit is dropped, so that the rest can still be undone.
+            Some(hidden) if self.bytes_count + hidden.value().len() <= self.hidden_bytes_max => {
+                self.save_whole(&hidden);
+            }
+            _ => {
+                self.records[self.current].whole = Some(Whole::Missing);
+                self.add_piece(0, |_| {});
+            }
         }
-        item
+        live
     }
 
     fn add_record(&mut self, key: &Key<'_>, expiry: Expiry) -> usize {
