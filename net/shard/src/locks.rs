@@ -1,8 +1,8 @@
 //! The keys of long commands. Such a command gives its shards back between two steps, and commands on its keys wait.
 //!
 //! ```text
-//! lock --> suspend --> resume --> suspend --> resume --> unlock
-//!            others run ^           others run ^
+//! lock --> begin_locked_command --> suspend --> resume --> suspend --> resume --> unlock
+//!                                     others run ^           others run ^
 //! ```
 //! A command takes all its locks at once, under the tokens of all its shards, so there are no deadlocks. A lock holds for a name in
 //! all databases. Time stands still for its keys, and they are not evicted.
@@ -53,10 +53,19 @@ struct Taken {
     time: Time,
     /// While it is suspended, these keep the values of its present command.
     leases: Vec<Lease>,
-    /// These keep the other values of its transaction, until that command ends.
-    other_leases: Option<Vec<Lease>>,
+    command: LockedCommand,
     writes: Option<Box<HeldWrites>>,
     is_deposed: bool,
+}
+
+/// The command that an owner is executing, from its first suspension on.
+#[derive(Default)]
+struct LockedCommand {
+    database: Database,
+    /// Its keys in this shard, if it needs their values.
+    keys: Vec<Box<[u8]>>,
+    /// These keep the other values of its transaction.
+    other_leases: Vec<Lease>,
 }
 
 #[derive(Default)]
@@ -185,15 +194,16 @@ impl Shard {
             ranges,
             time: self.cache.time(),
             leases: Vec::new(),
-            other_leases: None,
+            command: LockedCommand::default(),
             writes: None,
             is_deposed: false,
         });
         self.note_locks();
     }
 
-    /// The owner is about to give the token back. Its present command is on `keys`, and `needs_values` of them or not.
-    pub fn suspend(
+    /// The owner's present command is about to be suspended for the first time. It is on `keys`, and `needs_values` of
+    /// them or not.
+    pub fn begin_locked_command(
         &mut self,
         owner: u64,
         (database, keys): (Database, &BTreeSet<&[u8]>),
@@ -201,26 +211,33 @@ impl Shard {
     ) {
         let index = self.consumers.locks.index_of(owner);
         let taken = &mut self.consumers.locks.taken[index];
+        let mut command = LockedCommand {
+            database,
+            ..LockedCommand::default()
+        };
+        for name in &taken.lock.keys {
+            if !keys.contains(&**name) {
+                let key = self.cache.key(name).in_database(database);
+                (command.other_leases).extend(self.cache.hold(&key, taken.time));
+            } else if needs_values {
+                command.keys.push(name.clone());
+            }
+        }
+        taken.command = command;
+    }
+
+    /// The owner is about to give the token back.
+    pub fn suspend(&mut self, owner: u64) {
+        let index = self.consumers.locks.index_of(owner);
+        let taken = &mut self.consumers.locks.taken[index];
         taken.writes = self
             .replica
             .as_mut()
             .and_then(|replica| replica.held.take());
-        let mut hold = |name: &[u8]| {
-            self.cache
-                .hold(&self.cache.key(name).in_database(database), taken.time)
-        };
-        let own = keys
-            .iter()
-            .filter(|&&name| needs_values && taken.lock.keys.contains(name));
-        taken.leases.extend(own.filter_map(|name| hold(name)));
-        let others = taken
-            .lock
-            .keys
-            .iter()
-            .filter(|&name| !keys.contains(&**name));
-        taken
-            .other_leases
-            .get_or_insert_with(|| others.filter_map(|name| hold(name)).collect());
+        for name in &taken.command.keys {
+            let key = self.cache.key(name).in_database(taken.command.database);
+            taken.leases.extend(self.cache.hold(&key, taken.time));
+        }
         self.restore_time();
     }
 
@@ -247,12 +264,7 @@ impl Shard {
     /// The owner's present command has ended, and the rest of its transaction may follow.
     pub fn end_locked_command(&mut self, owner: u64) {
         let index = self.consumers.locks.index_of(owner);
-        for lease in self.consumers.locks.taken[index]
-            .other_leases
-            .take()
-            .into_iter()
-            .flatten()
-        {
+        for lease in std::mem::take(&mut self.consumers.locks.taken[index].command).other_leases {
             self.cache.release(lease);
         }
     }

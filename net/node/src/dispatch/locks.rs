@@ -12,24 +12,39 @@ use super::halt::{Attempt, Event};
 use crate::shards::contenders::Contender;
 use crate::shards::token::Tokens;
 
+/// Each suspension leases all keys of the command, about this many in a microsecond.
+const LEASES_PER_US: usize = 4;
+
 /// The locks of one command or transaction.
-#[derive(Clone, Copy)]
 pub(crate) struct Locked {
     owner: u64,
     pub(crate) shards: ShardMask,
+    /// Of the present command, from its first suspension on.
+    keys_count: Option<usize>,
 }
 
 impl Locked {
     /// Gives the tokens back until the next time slice.
-    pub(crate) fn suspend(&self, fiber: &Fiber<'_>, tokens: &mut Tokens<'_>) {
-        let keys = fiber.spec.keys_in(&fiber.args.args()).collect();
-        tokens.for_each(|shard| {
-            shard.suspend(self.owner, (fiber.database, &keys), fiber.needs_values());
-        });
+    pub(crate) fn suspend(&mut self, fiber: &Fiber<'_>, tokens: &mut Tokens<'_>) {
+        if self.keys_count.is_none() {
+            let keys = fiber.spec.keys_in(&fiber.args.args()).collect();
+            let needs_values = fiber.needs_values();
+            tokens.for_each(|shard| {
+                shard.begin_locked_command(self.owner, (fiber.database, &keys), needs_values);
+            });
+            self.keys_count = Some(keys.len());
+        }
+        tokens.for_each(|shard| shard.suspend(self.owner));
         tokens.release_all();
     }
 
-    pub(crate) fn end_command(&self, tokens: &mut Tokens<'_>) {
+    /// About what a suspension costs. With shorter time slices, a command on many keys would take quadratic time.
+    pub(crate) fn slice_us_min(&self) -> u64 {
+        (self.keys_count.unwrap_or(0) / LEASES_PER_US) as u64
+    }
+
+    pub(crate) fn end_command(&mut self, tokens: &mut Tokens<'_>) {
+        self.keys_count = None;
         tokens.for_each(|shard| shard.end_locked_command(self.owner));
     }
 
@@ -90,6 +105,7 @@ impl Dispatcher<'_> {
         let locked = Locked {
             owner: self.next_ticket(),
             shards: tokens.held().collect(),
+            keys_count: None,
         };
         tokens.for_each(|shard| {
             let keys = std::mem::take(&mut locks[shard.index().index()].keys);

@@ -165,7 +165,7 @@ impl<'n> Dispatcher<'n> {
 
     /// Keeps it until its next time slice.
     pub(crate) fn suspend_long(&mut self, mut long: LongCommand<'n>) {
-        match (&long.present, &long.locked) {
+        match (&long.present, &mut long.locked) {
             (Rest::Handler(fiber), Some(locked)) => {
                 long.tokens.for_each(|shard| shard.leave_untouched(false));
                 locked.suspend(fiber, &mut long.tokens);

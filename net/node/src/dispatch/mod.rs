@@ -25,7 +25,7 @@ pub(crate) mod halt;
 mod handshakes;
 pub(crate) mod held_shards;
 mod leases;
-mod locks;
+pub(crate) mod locks;
 pub(crate) mod long_commands;
 mod memory;
 mod own_copies;

@@ -12,6 +12,7 @@ use fulmar_shard::{Outcome, Resumption, Shard, Writes};
 
 use super::queue::continue_queue;
 use super::{Client, Context};
+use crate::dispatch::locks::Locked;
 use crate::dispatch::long_commands::Rest;
 use crate::dispatch::{CommandOrigin, Dispatcher, LongCommand};
 use crate::host::ConnectionId;
@@ -113,7 +114,8 @@ pub(crate) fn resume_long_command<'c>(
         }
         Resumption::Intact => {
             let client = client_of(long.origin.destination.connection);
-            run_slice(&mut long, client, slice_us, dispatcher)
+            let slice_us_min = long.locked.as_ref().map_or(0, Locked::slice_us_min);
+            run_slice(&mut long, client, slice_us.max(slice_us_min), dispatcher)
         }
     };
     if executing.is_some() {
@@ -224,7 +226,7 @@ fn run_slice<'n>(
             shards.tokens.for_each(Shard::limit_to_one_key);
         }
     }
-    if let Some(locked) = &long.locked {
+    if let Some(locked) = &mut long.locked {
         locked.end_command(shards.tokens);
     } else {
         // Nothing is replicated while it holds its shards, and a flush may follow.
