@@ -1,6 +1,7 @@
 """Intersections and differences of keys on several nodes, which are fetched in rounds."""
 
 import itertools
+import random
 
 from checks import check
 from cluster import Cluster
@@ -33,3 +34,23 @@ def same_as_on_one_server(context):
             both("ZDIFF", len(chosen), *chosen, "WITHSCORES")
             both("ZINTERCARD", len(chosen), *chosen, "LIMIT", 150)
         equal([single.ok("SINTERCARD", 1, keys[1], "LIMIT", limit) for limit in (1, 600, 5_000)], [1, 600, 1_001], "limits")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_large_key_less_many_short_ones(context):
+    """The short keys are not asked for each member of the large one; their own members are looked up instead."""
+    generator = random.Random(context.seed)
+    names = [b"", *(b"%d" % number for number in range(2_000)), *(b"a long common start %d" % number for number in range(2_000))]
+    operands = {f"key:{index}": generator.sample(names, size) for index, size in enumerate([3_000, 750, 751, 1, *[20] * 40, 2_000])}
+    left = sorted(set(operands["key:0"]).difference(*list(operands.values())[1:]))
+    with (context.serve() as server, Connection(server.port) as single, Cluster(context, 2) as cluster,
+          cluster.nodes[0].connect() as spread):
+        for link in (single, spread):
+            for key, members in operands.items():
+                link.ok("SADD", key, *members)
+                link.ok("ZADD", f"z{key}", *(word for member in members for word in (len(member), member)))
+            equal(sorted(link.ok("SDIFF", *operands, "missing")), left, "SDIFF")
+            ranked = [f"z{key}" if index % 3 == 0 else key for index, key in enumerate(operands)]
+            equal(link.ok("ZDIFF", len(ranked), *ranked), sorted(left, key=len), "ZDIFF")
+        equal(single.ok("SDIFFSTORE", "key:4", *operands), len(left), "SDIFFSTORE")
+        equal(single.ok("SMISMEMBER", "key:4", *left), [1] * len(left), "the stored members")

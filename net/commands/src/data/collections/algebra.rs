@@ -9,7 +9,7 @@ use std::ops::Range;
 use fulmar_engine::KeyHasher;
 use fulmar_engine::limits::PACKED_ELEMENTS_MAX;
 use fulmar_shard::CollectionType::{Set, SortedSet};
-use fulmar_shard::{Keyspace, Purpose, ValueSink};
+use fulmar_shard::{Direction, Keyspace, Purpose, ValueSink};
 
 use super::members::zero_if_nan;
 use super::members::{Members, SCORE_IN_SET};
@@ -31,9 +31,11 @@ const FROM_NUMBERED: Keys = Keys::Together(&[TARGET, KeySpec::counted(2, SOURCES
 const COUNTED_AT_ONCE: usize = 256;
 /// A union drops its repeated members on the way once its copies take this much.
 const UNITED_BYTES_MIN: usize = 1 << 20;
+/// An operand of a difference is short if the first one is this many times as large. So many short ones pay for an index.
+const SHORT_FACTOR: usize = 4;
 const OF_ALL: &str = "O(N log N) with N members in all keys";
 const OF_SMALLEST: &str = "O(keys × members of the smallest key × log N)";
-const OF_FIRST: &str = "O(keys × members of the first key × log N)";
+const OF_FIRST: &str = "O(N log N) with N members in all keys; less if the first key is small";
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -138,6 +140,9 @@ trait Operands: Pause {
     fn keep_only(&mut self, _members: &Members) -> Replied {
         Ok(())
     }
+
+    /// Visits the names of one with `len` members.
+    fn visit(&mut self, index: usize, len: usize, visit: impl FnMut(&[u8])) -> Replied;
 
     /// Gives each of `members` the score that `update` makes of its own and of that in this operand.
     fn compare(
@@ -288,7 +293,11 @@ impl<'a> Algebra<'a> {
         let mut result = Members::default();
         operands.copy(sizes[0].0, (ranks, weights[sizes[0].0]), &mut result)?;
         let mut united_bytes_max = UNITED_BYTES_MIN.max(3 * result.heap_bytes());
-        for &(index, len) in sizes[1..].iter().filter(|size| size.1 > 0) {
+        let done_len = match self.operation {
+            Operation::Difference => subtract_short(&mut result, operands, &sizes[1..])?,
+            _ => 0,
+        };
+        for &(index, len) in sizes[1..].iter().filter(|size| size.1 > done_len) {
             match self.operation {
                 Operation::Union => {
                     // Many operands with the same members must not all be in memory at once.
@@ -349,6 +358,26 @@ impl<'a> Algebra<'a> {
         }
         Ok(())
     }
+}
+
+/// Removes the members of many short operands from a large result, since asking each for all of it would take quadratic
+/// time. Returns the size up to which it has dealt with the operands.
+fn subtract_short(
+    result: &mut Members,
+    operands: &mut impl Operands,
+    sizes: &[(usize, usize)],
+) -> Parsed<usize> {
+    let len_max = result.len() / SHORT_FACTOR;
+    let short = sizes.iter().filter(|size| (1..=len_max).contains(&size.1));
+    if result.len() <= PACKED_ELEMENTS_MAX || short.clone().count() < SHORT_FACTOR {
+        return Ok(0);
+    }
+    let hasher = operands.hasher();
+    result.sort_by_name(hasher.as_ref(), sum, operands)?;
+    for &(index, len) in short {
+        operands.visit(index, len, |name| result.strike_out(name, hasher.as_ref()))?;
+    }
+    result.compact(operands).map(|()| len_max)
 }
 
 fn execute(call: &mut Call<'_>) -> Replied {
@@ -415,6 +444,17 @@ impl Operands for Stored<'_, '_> {
             members.reserved_bytes(self.purpose),
             self.purpose,
         )
+    }
+
+    fn visit(&mut self, index: usize, len: usize, mut visit: impl FnMut(&[u8])) -> Replied {
+        let key = self.keys[index];
+        // The memory for the members may have evicted it.
+        let len = len * usize::from(self.keyspace.entry(key).exists());
+        self.keyspace
+            .visit(key, (0..len, Direction::Forward), |one| {
+                visit(&one.name.bytes());
+                true
+            })
     }
 
     fn compare(

@@ -1,6 +1,6 @@
 //! Members with their scores outside of the shards: what is made of several keys, or stored under another.
 
-use fulmar_engine::{Intent, KeyHasher, key_of_score};
+use fulmar_engine::{Intent, KeyHasher, key_of_score, short};
 use fulmar_shard::Target;
 use fulmar_shard::{Direction, Element, Expiry, Keyspace, Purpose, Value, ValueSink};
 
@@ -43,6 +43,10 @@ fn reserved_bytes(bytes: usize, count: usize, purpose: Purpose) -> usize {
         // The reply takes the place of the second list, which only sorting needs.
         _ => 2 * (bytes + list_bytes),
     }
+}
+
+fn key_of_name(name: &[u8], hasher: Option<&KeyHasher>) -> u64 {
+    hasher.map_or_else(|| key_of_text(name), |hasher| hasher.hash(name))
 }
 
 impl Members {
@@ -204,10 +208,7 @@ impl Members {
         combine: fn(f64, f64) -> f64,
         steps: &mut impl Pause,
     ) -> Replied {
-        self.set_keys(
-            |name, _| hasher.map_or_else(|| key_of_text(name), |hasher| hasher.hash(name)),
-            steps,
-        )?;
+        self.set_keys(|name, _| key_of_name(name, hasher), steps)?;
         self.sort(steps)?;
         let (names, members, mut last) = (&self.names, &mut self.members, 0);
         steps.for_each(1..members.len(), |index| {
@@ -223,12 +224,24 @@ impl Members {
         Ok(())
     }
 
-    /// The score of a name, once they are sorted by name.
+    /// The score of a name, once they are sorted by name without a hasher.
     pub(super) fn score_of(&self, name: &[u8]) -> Option<f64> {
-        let found = self
-            .members
-            .binary_search_by_key(&name, |one| self.names.get(one.name));
-        Some(self.members[found.ok()?].score)
+        Some(self.members[self.find(name, None)?].score)
+    }
+
+    /// Lets [`compact`](Self::compact) drop a name, once they are sorted by name with this hasher.
+    pub(super) fn strike_out(&mut self, name: &[u8], hasher: Option<&KeyHasher>) {
+        if let Some(index) = self.find(name, hasher) {
+            self.members[index].score = f64::NAN;
+        }
+    }
+
+    fn find(&self, name: &[u8], hasher: Option<&KeyHasher>) -> Option<usize> {
+        let key = key_of_name(name, hasher);
+        let order = |one: &Member| {
+            (one.key.cmp(&key)).then_with(|| short::compare(self.names.get(one.name), name))
+        };
+        self.members.binary_search_by(order).ok()
     }
 
     /// Gives them the order of a sorted set.

@@ -305,6 +305,13 @@ impl Operands for &Combination {
         Ok(())
     }
 
+    fn visit(&mut self, index: usize, _: usize, mut visit: impl FnMut(&[u8])) -> Replied {
+        if let Some(own) = self.members_at(index) {
+            own.iter().for_each(|(name, _)| visit(name));
+        }
+        Ok(())
+    }
+
     fn compare(
         &mut self,
         index: usize,
