@@ -141,6 +141,17 @@ def cut_off_under_load(context):
     judge(context, done)
 
 
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def the_log_tells_a_death_from_a_departure(context):
+    with Cluster(context, 4) as cluster:
+        *others, dying, leaving = cluster.nodes
+        leaving.terminate()
+        wait_until(lambda: all(node.log_lines("is no longer a member") for node in others), 30, "the departure is logged")
+        require(not any(node.log_lines("is considered dead") for node in others), "a departure is logged as a death")
+        dying.kill()
+        wait_until(lambda: any(node.log_lines("is considered dead") for node in others), 10, "the death is logged")
+
+
 @check(timeout=100, shards=(2,), dispatch=("borrow",))
 def killed_and_back_at_once(context):
     """kill -9 and a restart within 100 ms, before the failure is detected: no replicated key is lost.

@@ -147,7 +147,13 @@ impl Control<'_> {
             let is_cut_off = serving_state != ServingState::Decided;
             (self.process.access).follow_cluster(is_cut_off, topology.format_level());
         }
-        let silent: Vec<NodeId> = self.coordinator.silent_members(now).collect();
+        let mut silent: Vec<NodeId> = self.coordinator.silent_members(now).collect();
+        // The coordinator forgets a member that it removes, but the shards have yet to learn of that.
+        silent.extend(self.silent.iter().filter(|&&id| {
+            let is_in = |topology: &Topology| topology.member(id).is_some();
+            self.installed.as_deref().is_some_and(is_in)
+                && !self.coordinator.decided().is_some_and(|one| is_in(one))
+        }));
         if silent != self.silent {
             self.silent = silent;
             self.is_view_old = true;
