@@ -8,6 +8,7 @@ import urllib.request
 
 from certificates import Certificates
 from checks import check, running
+from cluster import Cluster
 from harness import Server, free_port, require, wait_until
 from redis_py import equal
 from resp import Connection
@@ -47,6 +48,21 @@ def a_weaker_port_is_warned_about(context):
             with context.serve(**flags) as server:
                 for text in (f"the RESP port {server.port}", f"the HTTP port {server.http_port}"):
                     equal(text in server.output("stderr"), is_weak, f"a warning of {text} with {flags}")
+
+
+@check(timeout=30, **ONCE)
+def tls_between_nodes_does_not_replace_their_secret(context):
+    """A client's certificate is good enough to join, and would get it past the password."""
+    with Certificates() as made:
+        tls = {"tls_cluster": "only", "tls_cert_file": made.server.certificate, "tls_key_file": made.server.key,
+               "tls_ca_cert_file": made.authority}
+        for flags, is_weak in (({}, False), ({"requirepass": "x"}, True)):
+            with Cluster(context, 1, start=False, cluster_secret_file=None, **tls, **flags) as cluster:
+                node = cluster.nodes[0]
+                node.start()
+                with node.connect() as link:
+                    link.call("PING")
+                equal(bool(node.log_lines("the cluster port admits")), is_weak, f"a warning with {flags}")
 
 
 @check(timeout=30, **ONCE)

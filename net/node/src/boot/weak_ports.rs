@@ -51,11 +51,13 @@ pub(super) fn warnings(config: &Config, ports: Ports, has_password: bool) -> Vec
         .tls
         .as_ref()
         .is_some_and(|tls| tls.nodes == TlsNodes::Only);
-    match config.cluster.as_ref().filter(|_| !are_nodes_verified) {
-        Some(cluster) if cluster.secret.is_empty() && (has_password || lack.is_some()) => {
+    // A certificate is no substitute for a password: a client's own is good enough to join.
+    let needs_secret = has_password || lack.is_some() && !are_nodes_verified;
+    match &config.cluster {
+        Some(cluster) if cluster.secret.is_empty() && needs_secret => {
             all.push("the cluster port admits any node, unlike the ports for clients; set --cluster-secret-file".to_owned());
         }
-        Some(_) if tls.is_some() => all.push(
+        Some(_) if tls.is_some() && !are_nodes_verified => all.push(
             "the cluster port admits nodes without TLS, unlike other ports; see --tls-cluster"
                 .to_owned(),
         ),
