@@ -3,6 +3,7 @@
 import itertools
 import json
 import random
+import time
 
 from checks import check
 from cluster import fields
@@ -82,3 +83,19 @@ def the_policy_follows_the_traffic(context):
         wait_until(lambda: beside_a_scan() == "allkeys-s3-fifo", 40, "it chooses S3-FIFO", 0)
         require(link.call("OBJECT", "IDLETIME", "") == 0, "no idle time")
         wait_until(lambda: twice_each() == "allkeys-lru", 40, "it goes back to LRU", 0)
+
+
+@check(timeout=60, **ONCE)
+def a_small_share_does_not_keep_compression_going(context):
+    """What other shares have saved says nothing about its own room."""
+    with context.serve(max_memory="256MiB", compression=None, shares="small PREFIX small: MAX 32mb") as server, Connection(server.port, 60) as link:
+        link.ok("CONFIG", "SET", "maxmemory", "64mb")
+        write(link, "one", range(40_000))
+        wait_until(lambda: info(link, "compressed_keys") > 20_000, 30, "it compresses")
+        link.ok("CONFIG", "SET", "maxmemory", "256mb")
+        # The next ticks find that there is room.
+        time.sleep(1)
+        before = info(link, "compressed_keys")
+        write(link, "one", range(40_000, 50_000))
+        time.sleep(1)
+        require(info(link, "compressed_keys") < before + 1_000, "new values are still compressed")

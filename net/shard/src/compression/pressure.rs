@@ -1,6 +1,6 @@
 //! How badly a node and its shares need the room that compression makes.
 
-use fulmar_engine::limits::SHARES_MAX;
+use fulmar_engine::limits::{PAGE_BYTES, SHARES_MAX};
 use fulmar_engine::{Cache, Effort, ShareId, ShareSet, Shares, Traffic};
 
 use crate::Budget;
@@ -110,16 +110,23 @@ impl<'a> Room<'a> {
 
     /// Whether the node or any share is short of memory.
     pub(super) fn is_short(&self, was_short: bool) -> bool {
-        let is_short = |free: usize, limit: usize| {
+        let is_short = |free: usize, limit: usize, saved: u64| {
             let free_min = (limit / 100 * FREE_PERCENT).max(self.margin_bytes(limit))
                 + usize::from(was_short) * (limit / 100 * LASTING_PERCENT);
-            (free as u64) < self.saved + free_min as u64
+            (free as u64) < saved + free_min as u64
         };
-        is_short(self.free, self.budget.limit())
+        is_short(self.free, self.budget.limit(), self.saved)
             || self
                 .shares
                 .iter()
-                .any(|(id, share)| is_short(self.free_of(id), share.bytes_max))
+                .any(|(id, share)| is_short(self.free_of(id), share.bytes_max, self.saved_in(id)))
+    }
+
+    /// Savings are not counted by share, so each is given a part by its size.
+    fn saved_in(&self, share: ShareId) -> u64 {
+        let pages_of = |id| (self.shares.usage().bytes_of(id) / PAGE_BYTES) as u64;
+        let all: u64 = self.shares.iter().map(|(id, _)| pages_of(id)).sum();
+        self.saved / all.max(1) * pages_of(share)
     }
 
     /// Whether the node needs the memory of compression's tables, which exceeds that of all its values.
