@@ -129,13 +129,12 @@ impl NodeHandle<'_, '_> {
         let Some(nodes) = self.dispatcher.nodes() else {
             return Progress::default();
         };
-        let admin = &nodes.shared().admin;
-        let status = admin.status();
+        let status = nodes.shared().admin.status();
         Progress {
             is_draining: self.process().is_draining(),
             is_failing_over: status.is_failing_over,
             has_step_down: nodes.shared().has_step_down.load(Ordering::Relaxed),
-            is_synced: admin.is_synced() && self.process().merges_count() == 0,
+            is_synced: self.process().is_synced(),
             moves: status.moves,
             filling: status.filling.map(|filling| (filling, now.cluster_time())),
             counters: status.counters,

@@ -18,7 +18,7 @@ const PAUSE_MS: u64 = 10_000;
 const DOUBLINGS_MAX: u32 = 6;
 /// Successors go on without the writes of a node that is silent for this long,
 const SILENT_MS: u64 = 3_000;
-/// or that has finished no merge for this long.
+/// or whose merges have made no progress for this long.
 const STUCK_MS: u64 = 30_000;
 /// The same if all its merges wait for room, which only clients can still make.
 const FULL_MS: u64 = 1_500;

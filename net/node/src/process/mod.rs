@@ -402,6 +402,12 @@ impl Process {
         self.total(|counters| &counters.merges)
     }
 
+    /// Whether its copies of ranges are complete, and it has sent all merges. False outside a cluster.
+    pub(crate) fn is_synced(&self) -> bool {
+        (self.cluster.as_ref()).is_some_and(|shared| shared.admin.is_synced())
+            && self.merges_count() == 0
+    }
+
     /// Whether a shard has ever had a collection that may take long to read.
     pub(crate) fn has_large_collections(&self) -> bool {
         self.has_large_collections.load(Ordering::Relaxed)

@@ -35,9 +35,7 @@ fn unready(process: &Process) -> Option<String> {
     }
     let shared = process.cluster.as_ref()?;
     let status = match shared.serving() {
-        Serving::Everything if shared.admin.is_synced() && process.merges_count() == 0 => {
-            return None;
-        }
+        Serving::Everything if process.is_synced() => return None,
         Serving::Everything | Serving::Outside => "syncing",
         Serving::Reads | Serving::Unconfirmed => "no quorum",
     };

@@ -143,9 +143,8 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
     );
     // A node that has never joined has no view, and must raise the alert too.
     let view = shared.views.current();
-    let is_ready = (view.as_ref()).is_some_and(|view| view.cluster.status().is_ready)
-        && shared.admin.is_synced()
-        && process.merges_count() == 0;
+    let is_ready =
+        (view.as_ref()).is_some_and(|view| view.cluster.status().is_ready) && process.is_synced();
     let help = "1 if this node is serving as a member and its copies are complete. A node that has rejoined the cluster must also have sent the keys that it still had to their primaries";
     registry.register("ready", help, ConstGauge::new(u64::from(is_ready)));
     let Some(view) = view else {
