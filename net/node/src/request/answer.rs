@@ -67,7 +67,7 @@ impl Client {
                 if context.dispatcher.nodes().is_some() && !self.mode().is_cluster_aware =>
             {
                 is_ok(Err(CommandError::Other(
-                    "in a cluster, WRITEID is for clients that know the slot map; send CLUSTER SLOTS on this connection first",
+                    "in a cluster, WRITEID is for clients that know the slot map; send CLUSTER SLOTS on this connection first, or use the cluster client port",
                 )))
             }
             ConnectionCommand::WriteId(id) => {
