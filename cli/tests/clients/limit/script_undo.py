@@ -151,6 +151,18 @@ def a_stale_value_and_its_lock_are_put_back(context):
 
 
 @check(timeout=60, **ONCE)
+def stale_values_leave_the_undo_log_to_live_ones(context):
+    keys = [f"stale:{number}" for number in range(1_000)]
+    with context.serve() as server, Connection(server.port) as link:
+        pipeline(link, [("SET", "live", "old"), *(("SETITEM", key, "x" * 1_000, "PX", 1, "GRACE", 600_000) for key in keys)])
+        wait_until(lambda: not link.ok("EXISTS", *keys), 5, "they expire")
+        write = ("MSET", *(word for key in (*keys, "live") for word in (key, "new")))
+        reply = link.call("EVAL", FAILING, 0, 2, "GET", "live", len(write), *write)
+        require("not enough memory" in reply, f"it fails: {reply}")
+        require(pipeline(link, [("GET", "live"), ("EXISTS", *keys)]) == [b"old", 0], "the MSET is not undone")
+
+
+@check(timeout=60, **ONCE)
 def a_replica_gets_a_stale_value_back(context):
     with Cluster(context, 3) as cluster, cluster.nodes[0].connect() as link:
         keys = fail_after_writes_to_stale_values(link, f"{{{cluster.key_of(cluster.nodes[1])}}}")

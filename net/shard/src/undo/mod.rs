@@ -30,8 +30,8 @@ const IDLE_RECORDS_MAX: usize = 64;
 const PACKED_BYTES_MAX: usize = 4 << 10;
 /// What a record has room for at first, beside its key.
 const FIRST_BYTES: usize = 64;
-/// The length of a piece must fit in four bytes.
-const ROOM_MAX: usize = u32::MAX as usize / 2;
+/// Hidden values have this room of their own, so that they take none from live ones. An undo deletes those that don't fit.
+const HIDDEN_BYTES_MAX: usize = 256 << 10;
 
 /// What the keys of one shard were before some writes.
 #[derive(Default)]
@@ -44,10 +44,10 @@ pub struct UndoLog {
     origins: Vec<Database>,
     bytes_count: usize,
     bytes_max: usize,
-    /// A hidden value is in no reply, so nothing was reserved for it. It is saved only up to here.
-    hidden_bytes_max: usize,
-    /// The number of records and of bytes when the log was last opened.
-    opened_at: (usize, usize),
+    /// The saved hidden values, which `bytes_count` leaves out.
+    hidden_bytes: usize,
+    /// The number of records, of bytes and of hidden bytes when the log was last opened.
+    opened_at: (usize, usize, usize),
     /// The record that is being added to.
     current: usize,
     /// Its length and its edits before the last edit of a collection.
@@ -113,14 +113,11 @@ impl Shard {
 }
 
 impl UndoLog {
-    /// Records the next command in about `room` more memory. One that `returns_data` may take more, since it removes no
-    /// more than it has reserved for its reply.
-    pub fn open(&mut self, room: usize, returns_data: bool, stores: bool) {
-        let room = room.min(ROOM_MAX);
-        self.only_stores = stores && !returns_data;
-        self.hidden_bytes_max = self.bytes_count + room;
-        self.bytes_max = self.bytes_count + if returns_data { ROOM_MAX } else { room };
-        self.opened_at = (self.records.len(), self.bytes_count);
+    /// Records the next command, in about `bytes_max` more memory. One that `only_stores` returns no data.
+    pub fn open(&mut self, bytes_max: usize, only_stores: bool) {
+        self.only_stores = only_stores;
+        self.bytes_max = self.bytes_count + bytes_max.min(u32::MAX as usize / 2);
+        self.opened_at = (self.records.len(), self.bytes_count, self.hidden_bytes);
         (self.is_open, self.recorded) = (true, Recorded::default());
     }
 
@@ -138,7 +135,7 @@ impl UndoLog {
             let found = self.by_key.find_entry(record.hash, |&other| other == index);
             found.expect("each record is listed").remove();
         }
-        self.bytes_count = self.opened_at.1;
+        (_, self.bytes_count, self.hidden_bytes) = self.opened_at;
     }
 
     /// Forgets all commands.
@@ -149,7 +146,7 @@ impl UndoLog {
         self.records.clear();
         self.by_key.clear();
         self.origins.clear();
-        self.bytes_count = 0;
+        (self.bytes_count, self.hidden_bytes) = (0, 0);
     }
 
     /// About its memory.
@@ -255,22 +252,29 @@ impl UndoLog {
         if !self.has_room(0) || found.is_some_and(|index| self.records[index].whole.is_some()) {
             return None;
         }
-        let (live, kept) = (cache.peek(key, now), cache.peek_any(key, now));
-        self.current = found.unwrap_or_else(|| {
-            self.add_record(key, kept.as_ref().map_or(Expiry::Never, expiry_of))
-        });
-        match kept {
-            _ if live.is_some() => {}
-            // Any write replaces a hidden value. One that does not fit is dropped, so that the rest can still be undone.
-            Some(hidden) if self.bytes_count + hidden.value().len() <= self.hidden_bytes_max => {
-                self.save_whole(&hidden);
-            }
-            _ => {
-                self.records[self.current].whole = Some(Whole::Missing);
-                self.add_piece(0, |_| {});
-            }
+        let live = cache.peek(key, now);
+        let hidden = live.is_none().then(|| cache.peek_any(key, now)).flatten();
+        let item = live.as_ref().or(hidden.as_ref());
+        self.current =
+            found.unwrap_or_else(|| self.add_record(key, item.map_or(Expiry::Never, expiry_of)));
+        if let Some(hidden) =
+            hidden.filter(|one| self.hidden_bytes + one.value().len() <= HIDDEN_BYTES_MAX)
+        {
+            self.save_hidden(&hidden);
+        } else if live.is_none() {
+            self.records[self.current].whole = Some(Whole::Missing);
+            self.add_piece(0, |_| {});
         }
         live
+    }
+
+    /// Saves it whole, since any write replaces it.
+    fn save_hidden(&mut self, item: &Item<'_>) {
+        let (bytes_count, bytes_max) = (self.bytes_count, self.bytes_max);
+        (self.bytes_count, self.bytes_max) = (self.hidden_bytes, usize::MAX);
+        self.save_whole(item);
+        self.hidden_bytes = self.bytes_count;
+        (self.bytes_count, self.bytes_max) = (bytes_count, bytes_max);
     }
 
     fn add_record(&mut self, key: &Key<'_>, expiry: Expiry) -> usize {

@@ -112,12 +112,16 @@ impl Undo {
         if self.bytes > self.bytes_max.max(BASE_BYTES) && !self.reserve_excess(shards) {
             self.give_up(shards);
         }
-        let stores = spec.flags.contains(Flags::DENY_OOM);
+        let only_stores = spec.flags.contains(Flags::DENY_OOM) && !returns_data;
+        // A pop removes no more than it has reserved for its reply.
+        let room = if returns_data {
+            usize::MAX
+        } else {
+            self.bytes_max
+        };
         for_each(only, shards, |shard| {
             self.bytes -= shard.undo_log.bytes_count();
-            shard
-                .undo_log
-                .open(self.bytes_max.max(BASE_BYTES), returns_data, stores);
+            shard.undo_log.open(room, only_stores);
         });
         if only.is_none() {
             let sources = (spec.key_uses(args)).filter(|(_, access)| access.contains(&"RO"));
