@@ -277,6 +277,7 @@ impl Combination {
                 _ => {}
             }
         }
+        members.sort_by_name(None, sum, &mut AtOnce).ok()?;
         Some(members)
     }
 }
