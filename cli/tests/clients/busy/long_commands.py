@@ -93,6 +93,20 @@ def writers_get_their_turn_between_them(context):
         require(sizes.result()[-1] == 10_006, f"the sizes were {set(sizes.result())}")
 
 
+@check(timeout=120, shards=(1, 2), only="fulmar")
+def more_than_a_core_runs_at_once_take_turns(context):
+    """With a limit, each finds out only after some work that it is long."""
+    with context.serve() as server, Connection(server.port) as link, contextlib.ExitStack() as stack:
+        fill(link, 3_000)
+        clients = [stack.enter_context(Connection(server.port, 100)) for _ in range(200)]
+        pipeline(link, [("COPY", key, f"{key}{number}") for number in range(len(clients)) for key in "st"])
+        for number, client in enumerate(clients):
+            client.send(encode("SINTERCARD", 2, f"s{number}", f"t{number}", "LIMIT", 5 * number) + encode("SINTERCARD", 1, "missing"))
+        for number, client in enumerate(clients):
+            replies = [client.reply(), client.reply()]
+            require(replies == [5 * number or 1_500, 0], f"client {number} gets {replies}")
+
+
 @check(timeout=120, only="fulmar")
 def keys_expire_and_clients_leave_meanwhile(context):
     with context.serve(max_memory="512MiB") as server, Connection(server.port, 60) as link:

@@ -71,6 +71,7 @@ impl Client {
         match route_of(request, context.dispatcher) {
             Route::One(shard, key)
                 if command.is_none()
+                    && self.awaited_long != Some(spec.id)
                     && !request.is_large_claim(context.dispatcher)
                     && self.is_movable(request, context)
                     && (shard == context.dispatcher.own_shard() || !may_be_split()) =>
@@ -189,10 +190,12 @@ impl Client {
             may_overtake || context.output.pending_count() == 0,
             "it overtakes no earlier command"
         );
-        if is_exec && self.was_long {
+        // Each long command that ends wakes all that wait, so these must not repeat their brief attempts.
+        if is_exec && self.was_long || self.awaited_long == Some(spec.id) {
             context
                 .dispatcher
                 .admit_long(context.contender, &mask, context.tokens)?;
+            self.awaited_long = None;
         }
         let footprint = self.footprint((spec, request.argv.args), &mask, context.dispatcher);
         let (ready, receipt) = context
@@ -390,7 +393,10 @@ impl Client {
             .is_err()
         {
             leave_untouched(shards.tokens, false);
-            dispatcher.admit_long(context.contender, mask, shards.tokens)?;
+            if let Err(halt) = dispatcher.admit_long(context.contender, mask, shards.tokens) {
+                self.awaited_long = self.origin.can_wait().then_some(call.spec.id);
+                return Err(halt);
+            }
             let args = Pending::new(argv, std::mem::take(request.chains));
             shards.suspended = Some(Rest::Handler(Fiber::new(
                 call.spec,

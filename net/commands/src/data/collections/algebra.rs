@@ -271,7 +271,8 @@ impl<'a> Algebra<'a> {
         };
         let (limit, mut count) = (if limit == 0 { usize::MAX } else { limit }, 0);
         for start in (0..len).step_by(COUNTED_AT_ONCE) {
-            operands.expect_work(start * sizes.len())?;
+            // Only the first part is tried in the hope that it reaches the limit, since a long command does it again.
+            operands.expect_work(if start == 0 { limit.min(len) } else { len } * sizes.len())?;
             count += self
                 .compute_part(operands, &sizes, start..len.min(start + COUNTED_AT_ONCE))?
                 .len();
