@@ -191,6 +191,10 @@ pub(crate) fn groups(stream: &Stream<'_>) -> Vec<(Vec<u8>, Group)> {
     all
 }
 
+pub(super) fn groups_count(stream: &Stream<'_>) -> usize {
+    stream.records(&Key::of_section(GROUPS).0).len()
+}
+
 /// Adds a group, or changes how far it has read. Returns its number.
 pub(crate) fn put_group(
     edit: Edit<'_, '_, '_>,

@@ -114,7 +114,7 @@ fn describe_stream(call: &mut Call<'_>) -> Replied {
 }
 
 fn reply_ends(stream: &Stream<'_>, reply: &mut dyn ValueSink) {
-    field(reply, "groups").integer(length(books::groups(stream).len()));
+    field(reply, "groups").integer(length(books::groups_count(stream)));
     for (name, rank) in [
         ("first-entry", stream.entries().next()),
         ("last-entry", stream.entries().next_back()),
