@@ -411,6 +411,9 @@ fn change(
             Some(bytes) => Ok(Some(ConfigChange::MemoryMax(bytes))),
             None => Err(NOT_MEMORY),
         },
+        Parameter::ProtoMaxBulkLen if memory_bytes(value) == Some(config.value_bytes_max) => {
+            Ok(None)
+        }
         // Tools write back what CONFIG GET has shown.
         Parameter::Requirepass if config.has_password && value == HIDDEN.as_bytes() => Ok(None),
         Parameter::ClientOutputBufferLimit => {
