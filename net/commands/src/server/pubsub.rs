@@ -61,7 +61,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("pubsub|help", 2), Group::PubSub, ALWAYS, help)
         .docs("6.2.0", "O(1)", "List the subcommands"),
     server(("pubsub|numpat", 2), Group::PubSub, PUBSUB, |_| Ok(Command::PubSub(PubSubCommand::NumPat)))
-        .docs("2.8.0", "O(1)", "Count the patterns that have subscribers"),
+        .docs("2.8.0", "O(patterns)", "Count the patterns that have subscribers"),
     server(("pubsub|numsub", -2), Group::PubSub, PUBSUB,
         |args| Ok(Command::PubSub(PubSubCommand::NumSub { is_sharded: false, names: &args[2..] })))
         .syntax("[channel]...")
