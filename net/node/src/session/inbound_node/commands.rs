@@ -43,7 +43,7 @@ use crate::wire::translate::append_reply;
 
 /// The most commands that can arrive in several frames at the same time.
 const ASSEMBLIES_MAX: usize = 64;
-/// The most open WAITs of one link; further ones wait until one is answered.
+/// The most open WAITs of one link. Further ones get the present count at once, and their sender asks again later.
 const BLOCKED_MAX: usize = 4_096;
 /// How often waiting commands are tried.
 const RETRY_MS: u64 = 4;
@@ -478,9 +478,11 @@ impl InboundNodeSession {
                 });
                 Ok(())
             }
-            NodeRequest::Acks(_) if self.blocked.len() >= BLOCKED_MAX => Err(Event::Reply.into()),
-            NodeRequest::Acks(request) => {
+            NodeRequest::Acks(mut request) => {
                 require_serving(context)?;
+                if self.blocked.len() >= BLOCKED_MAX {
+                    request.ms = 0;
+                }
                 acks::begin(request, context).map(|job| self.client.begin(job, forwarded.form()))
             }
             NodeRequest::Scan(request) => {
