@@ -84,6 +84,7 @@ struct Tracker {
     /// The client that gets the messages instead, and the id by which it was named.
     redirect: Option<(u64, Option<Registration>)>,
     is_no_loop: bool,
+    prefixes: Vec<Box<[u8]>>,
 }
 
 impl Tracker {
@@ -152,25 +153,31 @@ impl Tracking {
                 client: Arc::clone(client),
                 redirect: (wanted.redirect != 0).then_some((wanted.redirect, target)),
                 is_no_loop: wanted.is_no_loop,
+                prefixes: wanted.prefixes.iter().cloned().collect(),
             })
         });
         client.set_redirect_broken(false);
         // Both change under one lock, so that each message finds one of them.
         let mut clients = write(&self.clients);
-        match &tracker {
-            Some(tracker) => drop(clients.insert(id, Arc::clone(tracker))),
-            None => drop(clients.remove(&id)),
-        }
+        let old = match &tracker {
+            Some(tracker) => clients.insert(id, Arc::clone(tracker)),
+            None => clients.remove(&id),
+        };
         self.clients_count.store(clients.len(), Ordering::Relaxed);
         drop(clients);
-        if wanted.prefixes.is_empty() && self.prefixes_count.load(Ordering::Relaxed) == 0 {
+        let old_prefixes = old.as_ref().map_or(&[][..], |old| &old.prefixes);
+        if wanted.prefixes.is_empty() && old_prefixes.is_empty() {
             return;
         }
         let mut by_prefix = write(&self.by_prefix);
-        by_prefix.retain(|_, trackers| {
-            trackers.retain(|tracker| tracker.client.id != id);
-            !trackers.is_empty()
-        });
+        for prefix in old_prefixes {
+            if let Some(trackers) = by_prefix.get_mut(prefix) {
+                trackers.retain(|tracker| tracker.client.id != id);
+                if trackers.is_empty() {
+                    by_prefix.remove(prefix);
+                }
+            }
+        }
         for prefix in &wanted.prefixes {
             let trackers = by_prefix.entry(prefix.clone()).or_default();
             trackers.extend(tracker.clone());
@@ -366,10 +373,9 @@ impl Tracking {
         }
         if self.has_missed.swap(false, Ordering::Relaxed) {
             let by_prefix = read(&self.by_prefix);
-            let mut told = Vec::new();
+            let mut told = BTreeSet::new();
             for tracker in by_prefix.values().flatten() {
-                if !told.contains(&tracker.client.id) {
-                    told.push(tracker.client.id);
+                if told.insert(tracker.client.id) {
                     tracker.notify_all(&self.pushes);
                 }
             }
