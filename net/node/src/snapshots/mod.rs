@@ -311,9 +311,10 @@ impl Snapshots {
         lock(&self.state).was_flushed = true;
     }
 
-    /// The seconds between snapshots; 0: there are no regular ones.
+    /// The seconds between snapshots, rounded up; 0: there are no regular ones.
     pub(crate) fn every_seconds(&self) -> u64 {
-        lock(&self.state).every.map_or(0, |every| every.as_secs())
+        let every = lock(&self.state).every.unwrap_or_default();
+        every.as_secs() + u64::from(every.subsec_nanos() > 0)
     }
 
     pub(crate) fn set_every_seconds(&self, seconds: u32) {
