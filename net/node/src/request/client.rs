@@ -127,7 +127,7 @@ pub(crate) struct Client {
     /// Its last script or transaction was suspended. The next may be as long, even with another text.
     pub(super) was_long: bool,
     /// Its command has turned out to be long, and waits for its turn to begin.
-    pub(super) awaited_long: Option<CommandId>,
+    pub(super) awaits_long: bool,
     /// Its input is known to end with its present command.
     pub(crate) is_last_command: bool,
     /// Whether it is likely to send its next command without waiting for a reply.
@@ -215,7 +215,7 @@ impl Client {
             resolved: Box::default(),
             has_used_links: false,
             was_long: false,
-            awaited_long: None,
+            awaits_long: false,
             is_last_command: false,
             pipelining: Pipelining::No,
             reply_window: ReplyWindow::default(),

@@ -71,7 +71,6 @@ impl Client {
         match route_of(request, context.dispatcher) {
             Route::One(shard, key)
                 if command.is_none()
-                    && self.awaited_long != Some(spec.id)
                     && !request.is_large_claim(context.dispatcher)
                     && self.is_movable(request, context)
                     && (shard == context.dispatcher.own_shard() || !may_be_split()) =>
@@ -92,6 +91,7 @@ impl Client {
     #[inline(always)]
     fn is_movable(&self, request: &Request<'_, '_>, context: &Context<'_, '_>) -> bool {
         !self.marks_shards()
+            && !self.awaits_long
             && request.chains.is_empty()
             && context.aside.is_none()
             && !self.may_take_steps(request, context)
@@ -191,11 +191,11 @@ impl Client {
             "it overtakes no earlier command"
         );
         // Each long command that ends wakes all that wait, so these must not repeat their brief attempts.
-        if is_exec && self.was_long || self.awaited_long == Some(spec.id) {
+        if is_exec && self.was_long || self.awaits_long {
             context
                 .dispatcher
                 .admit_long(context.contender, &mask, context.tokens)?;
-            self.awaited_long = None;
+            self.awaits_long = false;
         }
         let footprint = self.footprint((spec, request.argv.args), &mask, context.dispatcher);
         let (ready, receipt) = context
@@ -394,7 +394,7 @@ impl Client {
         {
             leave_untouched(shards.tokens, false);
             if let Err(halt) = dispatcher.admit_long(context.contender, mask, shards.tokens) {
-                self.awaited_long = self.origin.can_wait().then_some(call.spec.id);
+                self.awaits_long = self.origin.can_wait();
                 return Err(halt);
             }
             let args = Pending::new(argv, std::mem::take(request.chains));

@@ -212,7 +212,7 @@ impl Client {
     /// Does what follows a request, unless that has further steps.
     fn finish(&mut self, context: &mut Context<'_, '_>) {
         if self.waiting.is_none() {
-            (self.reads_at_once, self.aborts_count) = (false, 0);
+            (self.reads_at_once, self.awaits_long, self.aborts_count) = (false, false, 0);
             self.wait_number = self.wait_number.wrapping_add(1);
             // An id before MULTI is for the EXEC.
             (self.state.write_id).take_if(|_| {

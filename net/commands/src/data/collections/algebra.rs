@@ -271,8 +271,9 @@ impl<'a> Algebra<'a> {
         };
         let (limit, mut count) = (if limit == 0 { usize::MAX } else { limit }, 0);
         for start in (0..len).step_by(COUNTED_AT_ONCE) {
-            // Only the first part is tried in the hope that it reaches the limit, since a long command does it again.
-            operands.expect_work(if start == 0 { limit.min(len) } else { len } * sizes.len())?;
+            // The members that it needs at its rate so far. A long command begins anew, so it should find out early.
+            let needed = (start.saturating_mul(limit) / count.max(1)).max(limit);
+            operands.expect_work(needed.min(len) * sizes.len())?;
             count += self
                 .compute_part(operands, &sizes, start..len.min(start + COUNTED_AT_ONCE))?
                 .len();
