@@ -43,8 +43,9 @@ use crate::wire::translate::append_reply;
 
 /// The most commands that can arrive in several frames at the same time.
 const ASSEMBLIES_MAX: usize = 64;
-/// The most open WAITs of one link. Further ones get the present count at once, and their sender asks again later.
+/// Beyond so many open WAITs of one link, further ones are answered after a short time, and their sender asks again.
 const BLOCKED_MAX: usize = 4_096;
+const CROWDED_WAIT_MS: u64 = 25;
 /// How often waiting commands are tried.
 const RETRY_MS: u64 = 4;
 /// How often their sender is told to go on waiting, while one of them takes steps or clients are paused.
@@ -481,7 +482,7 @@ impl InboundNodeSession {
             NodeRequest::Acks(mut request) => {
                 require_serving(context)?;
                 if self.blocked.len() >= BLOCKED_MAX {
-                    request.ms = 0;
+                    request.ms = request.ms.min(CROWDED_WAIT_MS);
                 }
                 acks::begin(request, context).map(|job| self.client.begin(job, forwarded.form()))
             }
