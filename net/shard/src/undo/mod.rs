@@ -257,9 +257,10 @@ impl UndoLog {
         let item = live.as_ref().or(hidden.as_ref());
         self.current =
             found.unwrap_or_else(|| self.add_record(key, item.map_or(Expiry::Never, expiry_of)));
-        if let Some(hidden) =
-            hidden.filter(|one| self.hidden_bytes + one.value().len() <= HIDDEN_BYTES_MAX)
-        {
+        let fits = |one: &Item<'_>| {
+            !one.is_ready() || self.hidden_bytes + one.value().len() <= HIDDEN_BYTES_MAX
+        };
+        if let Some(hidden) = hidden.filter(fits) {
             self.save_hidden(&hidden);
         } else if live.is_none() {
             self.records[self.current].whole = Some(Whole::Missing);
