@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fulmar_cluster::{Epoch, FormatLevel, NodeId, ShardIndex, Time};
+use fulmar_cluster::{Epoch, FormatLevel, Incarnation, NodeId, ShardIndex, Time};
 use fulmar_protocol::node::{OutOfStep, Part, Purpose, Reply, Status};
 use fulmar_shard::{Budget, Bug};
 
@@ -289,6 +289,8 @@ impl<'n> RemoteNodes<'n> {
                 self.now,
             );
         }
+        let view = self.view.get();
+        (self.links).renew_outdated(|node| Some(view?.topology().member(node)?.incarnation));
         let mut actions = Vec::new();
         for (id, action, ended) in self.links.check_timeouts(self.now) {
             match (action, ended.name.remote, ended.name.purpose) {
@@ -599,8 +601,14 @@ impl<'n> RemoteNodes<'n> {
     }
 
     /// The other side of a link is authenticated.
-    pub(crate) fn link_opened(&mut self, name: LinkName, id: ConnectionId) {
+    pub(crate) fn link_opened(
+        &mut self,
+        name: LinkName,
+        id: ConnectionId,
+        incarnation: Incarnation,
+    ) {
         tracing::debug!(link = ?name, "a link has opened");
+        self.links.note_incarnation(id, incarnation);
         if let (Remote::Node(node), Purpose::Forward, None) =
             (name.remote, name.purpose, name.relay)
         {

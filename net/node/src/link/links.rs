@@ -16,7 +16,7 @@
 mod detours;
 mod stalls;
 
-use fulmar_cluster::{NodeId, Time};
+use fulmar_cluster::{Incarnation, NodeId, Time};
 use fulmar_protocol::node::Purpose;
 
 use self::stalls::StallWatch;
@@ -167,8 +167,10 @@ struct Link {
     failures: u32,
     first_failed_at: Time,
     last_failed_at: Time,
-    /// It is to be broken at the next tick, to find out whether a new connection opens.
+    /// It is to be broken at the next tick, so that a new connection is made.
     must_renew: bool,
+    /// The start of the other node with which its connection was opened.
+    incarnation: Option<Incarnation>,
 }
 
 /// The links of a core.
@@ -305,6 +307,7 @@ impl Links {
                 first_failed_at: Time(0),
                 last_failed_at: Time(0),
                 must_renew: false,
+                incarnation: None,
             });
             self.links.len() - 1
         })
@@ -331,6 +334,22 @@ impl Links {
                 if is_alive {
                     link.heard_at = now;
                 }
+            }
+        }
+    }
+
+    /// Notes which start of the other node has opened a connection.
+    pub(crate) fn note_incarnation(&mut self, id: ConnectionId, incarnation: Incarnation) {
+        if let Some(link) = self.by_connection(id) {
+            link.incarnation = Some(incarnation);
+        }
+    }
+
+    /// Has the connections to earlier starts of the members broken. A machine that loses power does not close them.
+    pub(crate) fn renew_outdated(&mut self, latest: impl Fn(NodeId) -> Option<Incarnation>) {
+        for link in &mut self.links {
+            if let (Remote::Node(node), Some(incarnation)) = (link.name.remote, link.incarnation) {
+                link.must_renew |= latest(node) > Some(incarnation);
             }
         }
     }
@@ -683,6 +702,7 @@ impl Link {
         self.delivery = None;
         self.is_wanted = false;
         self.must_renew = false;
+        self.incarnation = None;
         self.grace_ms = 0;
     }
 }

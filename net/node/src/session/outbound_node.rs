@@ -224,7 +224,7 @@ impl OutboundNodeSession {
                 self.note_seed(proven.node, nodes);
                 self.decoder.open();
                 self.is_open = true;
-                nodes.link_opened(self.name, id);
+                nodes.link_opened(self.name, id, proven.incarnation);
                 None
             }
             Err(refusal) => {

@@ -75,7 +75,7 @@ fn a_replaced_detour_loses_no_reply() {
                 ..Remote::Node(OTHER).link_for(Purpose::Forward)
             };
             nodes.link_connected(name, ConnectionId::new(index, 0));
-            nodes.link_opened(name, ConnectionId::new(index, 0));
+            nodes.link_opened(name, ConnectionId::new(index, 0), Incarnation(1));
         };
         nodes.start_turn(Time(0));
         open(&mut nodes, 2, Some(NodeId(3)));

@@ -1,4 +1,4 @@
-use fulmar_cluster::{NodeId, Time};
+use fulmar_cluster::{Incarnation, NodeId, Time};
 use fulmar_protocol::node::Purpose;
 
 use super::{Delivery, Ended, LINK_BYTES_MAX, LinkAction, LinkName, Links, PROBED_MS_MAX, Remote};
@@ -295,4 +295,22 @@ fn a_link_without_a_use_is_left_and_one_that_is_wanted_stays() {
         "it may come back at once"
     );
     assert_eq!(links.take_wanted(Time(60_000)).len(), 1);
+}
+
+#[test]
+fn a_link_to_an_earlier_start_of_its_node_is_broken() {
+    let mut links = open(Time(0));
+    links.note_incarnation(ID, Incarnation(2));
+    for (tick, latest) in [(1, None), (2, Some(1)), (3, Some(2))] {
+        links.renew_outdated(|_| latest.map(Incarnation));
+        assert_eq!(actions_at(&mut links, tick..=tick), []);
+    }
+    links.renew_outdated(|_| Some(Incarnation(3)));
+    assert_eq!(actions_at(&mut links, 4..=4), [(400, LinkAction::Break)]);
+    links.renew_outdated(|_| Some(Incarnation(3)));
+    links.want(NODE, Time(2_000));
+    links.take_wanted(Time(2_000));
+    links.connected(NODE, ID, Time(2_000));
+    links.opened(ID, Time(2_000));
+    assert_eq!(actions_at(&mut links, 20..=20), [], "the next one stays");
 }
