@@ -78,7 +78,7 @@ impl Sent {
             keys,
             traits: Traits {
                 stores,
-                needs_reserve: matches!(args[..], [b"GETEX", _, b"EX", _] | [b"RENAME", ..]),
+                needs_reserve: matches!(args[..], [b"GETEX", _, _, ..] | [b"RENAME", ..]),
                 may_take_much: spec.is_some_and(|spec| {
                     spec.is_on_data() && spec.returns_data(&args) && spec.blocks.is_none()
                 }),
