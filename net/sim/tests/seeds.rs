@@ -23,6 +23,7 @@ const SEEDS_OF_MENDED_FAULTS: [u64; 17] = [
     // The primary of a branch dies before a standby adopts it.
     255_995_538_500_166,
     // A quorum goes on with a copy that began empty in a branch, while the holders of its confirmed keys live.
+    // Also, a transaction that a minority has cancelled is executed beyond the partition.
     35_133_972_390_214,
     // A transaction may have run beyond a partition, and its repetition gets BUSY.
     89_672_959_997_271,
