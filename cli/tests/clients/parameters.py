@@ -62,6 +62,7 @@ def all_parameters(context: Context) -> None:
                 "tracking-table-max-keys": "1000000", "unixsocket": path, "unixsocketperm": "750",
             }
             require(parameters(link) == expected, f"{parameters(link)}, not {expected}")
+            link.ok("CONFIG", "SET", "proto-max-bulk-len", "5mb")
             for name, value in expected.items():
                 link.ok("CONFIG", "SET", name, value)
                 reply = link.call("CONFIG", "SET", name, CHANGED.get(name, "7"))
