@@ -21,6 +21,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use fulmar_cluster::replication::WriteId;
+use fulmar_cluster::topology::Branch;
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
 use fulmar_commands::Turn;
 use fulmar_commands::acl::User;
@@ -171,10 +172,9 @@ pub(crate) struct Forward {
     /// The id of its last attempt, if it is a write, and the time of that.
     pub(crate) write_id: Option<WriteId>,
     sent_at: Time,
-    /// It was routed by the topology of a minority.
-    pub(crate) was_in_branch: bool,
-    /// Only a minority has said that an earlier attempt was not executed. For a read: that of a later write of its key.
-    is_cancelled_in_branch: bool,
+    /// The minority that has cancelled an earlier attempt; for a read, that of a later write of its key. For an inquiry,
+    /// the minority that it asks.
+    branch: Option<(Epoch, Branch)>,
     /// The first room for arguments was full when it came.
     is_in_second_room: bool,
     hops: u8,
@@ -319,8 +319,7 @@ impl Forward {
             redirection: None,
             write_id: None,
             sent_at: now,
-            was_in_branch: false,
-            is_cancelled_in_branch: false,
+            branch: None,
             is_in_second_room: false,
             hops: 1,
             deadline: now.plus_ms(FORWARD_MS_MAX),

@@ -448,10 +448,8 @@ impl<'n> RemoteNodes<'n> {
                 continue;
             }
             let view = self.view.get();
-            let is_in_branch = view.is_some_and(|view| view.topology().branch().is_some());
-            forward.was_in_branch |= is_in_branch;
-            // One without a range would go to its former node, which may be on the other side and have executed it.
-            if forward.needs_branch() && !(is_in_branch && forward.range.is_some()) {
+            let branch = view.and_then(|view| Some((epoch, view.topology().branch()?)));
+            if !forward.enter_branch(branch) {
                 self.forwards.fail(&forward, Failure::NotExecuted);
                 continue;
             }

@@ -154,7 +154,6 @@ impl Forwards {
             relay,
             write_id,
             sent_at,
-            was_in_branch,
             is_for_sole_primary,
             ..
         } = *members[0];
@@ -162,8 +161,7 @@ impl Forwards {
         for (mut member, turn) in members.into_iter().zip(deltas.turns()) {
             (member.turn, member.relay, member.write_id, member.sent_at) =
                 (Some(turn), relay, write_id, sent_at);
-            (member.was_in_branch, member.is_for_sole_primary) =
-                (was_in_branch, is_for_sole_primary);
+            member.is_for_sole_primary = is_for_sole_primary;
             let own = if ids.is_empty() { id } else { self.reserve() };
             self.put(own, member, epoch);
             ids.push(own);

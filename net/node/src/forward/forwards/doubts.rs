@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
 use fulmar_cluster::replication::WriteId;
-use fulmar_cluster::{Range, Time};
+use fulmar_cluster::topology::Branch;
+use fulmar_cluster::{Epoch, Range, Time};
 use fulmar_commands::table::{CommandId, CommandSpec, lookup};
 use fulmar_protocol::resp::{RespVersion, Token, next_token};
 use fulmar_shard::Bug;
@@ -75,9 +76,15 @@ impl Forward {
         self.may_be_executed() && (self.is_idempotent || !is_result)
     }
 
-    /// Whether it may be repeated only while that branch lasts, since the other side may have executed the cancelled write.
-    pub(crate) fn needs_branch(&self) -> bool {
-        self.is_cancelled_in_branch && !(self.is_idempotent && self.may_write())
+    /// Notes that it is about to be routed by this branch, or by a decided topology. Returns false if it must not be.
+    ///
+    /// What a minority has cancelled may have been executed beyond the partition, so it is repeated only in that very branch.
+    /// A command without a range would go to its former node, wherever that is.
+    pub(crate) fn enter_branch(&mut self, branch: Option<(Epoch, Branch)>) -> bool {
+        if self.is_inquiry() {
+            self.branch = branch;
+        }
+        self.branch.is_none() || self.branch == branch && self.range.is_some()
     }
 
     pub(crate) fn name(&self) -> Name {
@@ -172,9 +179,11 @@ impl Forwards {
     pub(crate) fn answer_inquiry(&mut self, inquiry: &Forward, reply: Reply) {
         if let Some(Doubt { write, .. }) = self.doubts.open.get_mut(&inquiry.name()) {
             // A primary that was replaced may have executed it, and shown it to its readers.
-            write.was_sent |= inquiry.was_in_branch
-                || (inquiry.node, inquiry.epoch_sent) != (write.node, write.epoch_sent);
-            write.is_cancelled_in_branch |= inquiry.was_in_branch;
+            let is_replaced = (inquiry.node, inquiry.epoch_sent) != (write.node, write.epoch_sent);
+            write.was_sent |= is_replaced || inquiry.branch.is_some();
+            if is_replaced {
+                write.branch = write.branch.or(inquiry.branch);
+            }
         }
         self.doubts.answers.push((inquiry.name(), reply));
     }
@@ -266,14 +275,14 @@ impl Forwards {
     fn ask_next(&mut self, doubt: Doubt, now: Time) {
         let (write, WriteId { slot, sequence }) = (&doubt.write, doubt.id);
         let Some(key) = doubt.unasked.last() else {
-            if write.is_cancelled_in_branch {
+            if write.branch.is_some() {
                 let is_earlier = write.must_follow();
                 for read in self
                     .waiting
                     .iter_mut()
                     .filter(|one| is_earlier(one) && !one.may_write())
                 {
-                    read.is_cancelled_in_branch = true;
+                    read.branch = read.branch.or(write.branch);
                 }
             }
             return match doubt.is_overtaken {

@@ -1,3 +1,4 @@
+use fulmar_cluster::topology::Branch;
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
 use fulmar_commands::table::CommandId;
 use fulmar_engine::Eviction;
@@ -494,6 +495,34 @@ fn only_the_primary_that_got_a_write_can_say_that_nobody_has_read_it() {
             has_failed_over
         );
         assert!(!write.stays_unknown_after(b"-ERR no such key\r\n"));
+    }
+}
+
+#[test]
+fn what_a_minority_has_cancelled_is_repeated_only_in_that_branch() {
+    let branch = |count| {
+        Some((
+            Epoch(5),
+            Branch {
+                count,
+                founder: NODE,
+            },
+        ))
+    };
+    for (answering, is_idempotent, is_free) in
+        [(2, false, false), (2, true, false), (1, false, true)]
+    {
+        let mut forwards = with_a_write_in_doubt();
+        let mut inquiry = forwards.take_waiting().pop_front().expect("an inquiry");
+        assert!(inquiry.enter_branch(branch(1)));
+        // The very node that got the write knows that nobody has executed it.
+        (inquiry.node, inquiry.epoch_sent) = (NodeId(answering), Epoch(5));
+        forwards.leave(&inquiry, Reply::Bytes(b":1000\r\n".into()));
+        forwards.resolve_doubts(Time(100));
+        let write = &mut forwards.take_waiting()[0];
+        write.is_idempotent = is_idempotent;
+        let allowed = [branch(1), branch(2), None].map(|branch| write.enter_branch(branch));
+        assert_eq!(allowed, [true, is_free, is_free]);
     }
 }
 

@@ -137,7 +137,6 @@ impl RemoteNodes<'_> {
             self.forwards.name_write(id, forward, self.now);
         }
         (forward.relay, forward.is_for_sole_primary) = (relay, topology.is_whole());
-        forward.was_in_branch |= topology.branch().is_some();
         let write_id = forward.write_id.map(|id| (id.slot, id.sequence));
         Some((
             id,
