@@ -4,6 +4,7 @@ Fulmar only. A node that refuses to start prints one clear line.
 """
 
 import os
+import shutil
 import sys
 import time
 
@@ -160,6 +161,25 @@ def a_directory_in_use(context):
         cluster.nodes[0].kill()
         cluster.nodes[0].start()
         cluster.wait_ready()
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def an_outdated_directory(context):
+    """A node whose directory is rolled back by one or more starts rejoins, and the cluster keeps its keys."""
+    with Cluster(context, 3) as cluster:
+        keys = [b"key:%d" % i for i in range(500)]
+        write_all(cluster, keys, wait=1)
+        node = cluster.nodes[1]
+        copy = shutil.copytree(node.directory, node.directory + ".copy")
+        for is_rolled_back in False, True, False, True:
+            node.kill()
+            if is_rolled_back:
+                shutil.rmtree(node.directory)
+                shutil.copytree(copy, node.directory)
+            node.start()
+            cluster.wait_ready()
+            require_all(cluster, keys, node=node, what=f"rolled back: {is_rolled_back}")
+        cluster.verify()
 
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")

@@ -10,7 +10,7 @@ pub struct NodeId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u64);
 
-/// Counts the starts of a node. Raised and persisted before the first packet of a start, so a higher
+/// Orders the starts of a node. Raised and persisted before the first packet of a start, so a higher
 /// one proves that all before it are dead, with what they held.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub u64);
@@ -63,10 +63,11 @@ impl Epoch {
 }
 
 impl Incarnation {
-    /// The incarnation of the next start.
+    /// The incarnation of the next start, at this wall-clock time. It is the highest so far if either the clock or the
+    /// disk was set back, but not if both were.
     #[must_use]
-    pub const fn next(self) -> Self {
-        Self(self.0 + 1)
+    pub fn next(self, unix_ms: u64) -> Self {
+        Self(unix_ms.max(self.0 + 1))
     }
 }
 

@@ -19,18 +19,18 @@ pub(super) struct Absences {
     pub(super) are_ignored: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Absence {
-    first_start: Incarnation,
     start: Incarnation,
+    /// The starts that were heard of, with this one.
+    starts_count: u64,
     heard: Time,
 }
 
 impl Absences {
     fn awaited(&self, now: Time) -> impl Iterator<Item = (NodeId, Incarnation)> {
         let is_awaited = move |one: &Absence| {
-            now.ms_since(one.heard) <= JOINER_MS
-                && one.start.0.saturating_sub(one.first_start.0) < STARTS_MAX
+            now.ms_since(one.heard) <= JOINER_MS && one.starts_count <= STARTS_MAX
         };
         self.all
             .iter()
@@ -68,15 +68,11 @@ impl Coordinator {
         if all.len() >= MEMBERS_MAX && !all.contains_key(&node) {
             all.pop_first();
         }
-        let first_start = all.get(&node).map_or(start, |known| known.first_start);
-        all.insert(
-            node,
-            Absence {
-                first_start,
-                start,
-                heard: now,
-            },
-        );
+        let known = all.entry(node).or_default();
+        if start > known.start {
+            (known.start, known.starts_count) = (start, known.starts_count + 1);
+        }
+        known.heard = now;
         if self.absences.delay_rebuilding(now) {
             self.schedule
                 .restart_rebuild_delay(self.config.rebuild_delay_ms, now);

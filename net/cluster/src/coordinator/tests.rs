@@ -733,7 +733,7 @@ fn a_node_that_loads_is_awaited_until_it_falls_silent_or_keeps_crashing() {
     let mut coordinator = follower(Minority::Serve);
     let rest = Arc::new(topology_of(6, &[1, 2], copies(1, &[], &[], 4)));
     coordinator.handle_message(START, envelope(1, Message::TopologyIs(rest)));
-    for (start, is_awaited) in [(5, true), (6, true), (7, true), (8, false)] {
+    for (start, is_awaited) in [(50, true), (60, true), (60, true), (70, true), (80, false)] {
         coordinator.now = Time(coordinator.now.0 + 3_600_000);
         assert!(coordinator.may_move());
         coordinator.handle_absence(coordinator.now, (NodeId(3), Incarnation(start)));

@@ -106,7 +106,7 @@ impl Node {
     }
 
     pub(crate) fn boot(&mut self, rules: &Rules, world_ms: u64) {
-        self.incarnation = self.incarnation.next();
+        self.incarnation = self.incarnation.next(0);
         self.life += 1;
         self.is_paused = false;
         self.inbox.clear();

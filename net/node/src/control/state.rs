@@ -31,7 +31,7 @@ impl State {
     /// The state for a new start, after the one that was `stored`, or of a new node with the id `fresh`. It must be on
     /// the disk before the first packet is sent, so that an earlier start can be recognized as such. `None` if the
     /// stored bytes are no state.
-    pub fn for_start(stored: Option<&[u8]>, fresh: NodeId) -> Option<Self> {
+    pub fn for_start(stored: Option<&[u8]>, fresh: NodeId, unix_ms: u64) -> Option<Self> {
         let mut state = match stored {
             Some(bytes) => Self::decode(bytes)?,
             None => Self {
@@ -40,7 +40,7 @@ impl State {
                 saved: Saved::default(),
             },
         };
-        state.incarnation = state.incarnation.next();
+        state.incarnation = state.incarnation.next(unix_ms);
         Some(state)
     }
 
@@ -135,6 +135,17 @@ mod tests {
     use fulmar_cluster::{ClusterId, Epoch, Incarnation, Member, NodeId, Topology, Zone};
 
     use super::State;
+
+    #[test]
+    fn a_start_is_the_newest_after_the_clock_or_the_disk_went_back() {
+        let start = |stored: Option<&State>, unix_ms| {
+            State::for_start(stored.map(State::encode).as_deref(), NodeId(1), unix_ms).unwrap()
+        };
+        let first = start(None, 5_000);
+        let second = start(Some(&first), 6_000);
+        assert!(start(Some(&second), 1_000).incarnation > second.incarnation);
+        assert!(start(Some(&first), 7_000).incarnation > second.incarnation);
+    }
 
     #[test]
     fn a_state_survives_and_a_damaged_one_is_none() {

@@ -57,7 +57,7 @@ impl Server {
             random: unix_ms.unsigned_abs().into(),
         });
         let member = id.map(|id| MemberParts {
-            state: State::for_start(None, id).expect("there is no file to decode"),
+            state: State::for_start(None, id, 0).expect("there is no file to decode"),
             remembered: String::new(),
             cluster_port: 2,
             replica_port: 3,

@@ -15,6 +15,7 @@ pub(super) fn prepare(
     resp_port: u16,
     listeners: &mut Listeners,
     fresh: NodeId,
+    unix_ms: u64,
 ) -> Result<MemberParts, StartError> {
     let wanted = match config.port {
         0 => 0,
@@ -24,7 +25,7 @@ pub(super) fn prepare(
     };
     let replica_port = listeners.add(wanted, Port::Replica)?;
     let bind = config.bind.first().ip();
-    let prepared = Prepared::new(cluster, bind, fresh)?;
+    let prepared = Prepared::new(cluster, bind, fresh, unix_ms)?;
     listeners.for_control = vec![Listener::new(
         Box::new(KernelSocket(prepared.listener)),
         Port::Node,

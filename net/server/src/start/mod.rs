@@ -18,6 +18,7 @@ use std::time::Duration;
 use fulmar_cluster::replication::Unsaved;
 use fulmar_cluster::{NodeId, ShardIndex};
 use fulmar_engine::Eviction;
+use fulmar_node::host::Clocks;
 use fulmar_node::{
     Boot, Config, Dispatch, Io, MemcachedConfig, Node, SnapshotConfig, Tuner, reserve_clients,
 };
@@ -130,8 +131,15 @@ impl Server {
         let mut listeners = Listeners::new(&config)?;
         let ports = listeners.add_for_clients(&config)?;
         let unix_sockets = listeners.add_unix_sockets(&config)?;
-        let prepare =
-            |cluster| cluster::prepare((&config, cluster), ports.resp, &mut listeners, fresh);
+        let prepare = |cluster| {
+            cluster::prepare(
+                (&config, cluster),
+                ports.resp,
+                &mut listeners,
+                fresh,
+                system.unix_ms(),
+            )
+        };
         let member = config.cluster.as_ref().map(prepare).transpose()?;
         let claim = |snapshots: &SnapshotConfig| {
             claim_directory(&snapshots.directory)

@@ -73,6 +73,7 @@ impl Prepared {
         config: &ClusterConfig,
         ip: IpAddr,
         fresh: NodeId,
+        unix_ms: u64,
     ) -> Result<Self, ClusterStartError> {
         let path = &config.directory;
         let refuse = |error: io::Error| match error.kind() {
@@ -85,7 +86,7 @@ impl Prepared {
         };
         let mut directory = Directory::open(path).map_err(refuse)?;
         let stored = directory.load().map_err(refuse)?;
-        let state = State::for_start(stored.as_deref(), fresh)
+        let state = State::for_start(stored.as_deref(), fresh, unix_ms)
             .ok_or_else(|| ClusterStartError::NoState(path.clone()))?;
         let (listener, udp, port) = bind(ip, config.port)
             .map_err(|(address, error)| ClusterStartError::Listen { address, error })?;

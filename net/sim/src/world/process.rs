@@ -8,6 +8,7 @@ use std::time::Duration;
 use fulmar_cluster::{FormatLevel, NodeId, ShardIndex, Zone};
 use fulmar_engine::flash::Location;
 use fulmar_node::FlashConfig;
+use fulmar_node::host::Clocks;
 use fulmar_node::status::ClusterView;
 use fulmar_node::{
     Boot, ClusterConfig, Config, ConfigChange, Core, Endpoint, Io, Listener, MemberParts, Node,
@@ -88,7 +89,9 @@ impl Process {
         };
         Bug::put_back(bug);
         let host = Arc::new(SimHost::new(kernel, machine, ids[0], setup));
-        let member = setup.is_cluster.then(|| member(kernel, machine));
+        let member = setup
+            .is_cluster
+            .then(|| member(kernel, machine, host.unix_ms()));
         let own = member.as_ref().map(|member| member.state.node);
         let boot = Boot::new(config, ports, own, host).expect("there are no certificates");
         let shards = (0..cores).map(|index| boot.shard(ShardIndex(index)).expect("address space"));
@@ -367,11 +370,12 @@ fn cluster_config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Cluste
     }
 }
 
-fn member(kernel: &Kernel, index: usize) -> MemberParts {
+fn member(kernel: &Kernel, index: usize, unix_ms: u64) -> MemberParts {
     let mut guard = kernel.lock();
     let fresh = NodeId(guard.rng.u64(..));
     let machine = &mut guard.machines[index];
-    let state = State::for_start(machine.state.as_deref(), fresh).expect("it has written it");
+    let state =
+        State::for_start(machine.state.as_deref(), fresh, unix_ms).expect("it has written it");
     machine.state = Some(state.encode());
     MemberParts {
         state,
