@@ -46,6 +46,8 @@ impl FormatLevel {
     pub const DATED_NEWS: Self = Self::MERGES;
     /// A user's revoked logins have records of their own.
     pub const REVOCATIONS: Self = Self::MERGES;
+    /// A forwarded command need not repeat the incarnations of its connection's handshake.
+    pub const SHORT_FENCES: Self = Self::MERGES;
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::MERGES;
 

@@ -78,6 +78,14 @@ enum State {
     Open(ConnectionId),
 }
 
+/// Where the frames of a link go.
+pub(crate) struct Way {
+    /// The node in between, if it is a detour.
+    pub(crate) relay: Option<NodeId>,
+    /// The start of the other node that gets them, once the link is open.
+    pub(crate) incarnation: Option<Incarnation>,
+}
+
 /// The other end of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Remote {
@@ -216,7 +224,7 @@ impl Links {
     /// The buffer for frames to a node; `None` during the pause after a failure, or if too many bytes wait.
     #[inline]
     pub(crate) fn writer(&mut self, name: LinkName, now: Time) -> Option<&mut Vec<u8>> {
-        self.writer_and_relay(name, now).map(|(out, _)| out)
+        self.writer_and_way(name, now).map(|(out, _)| out)
     }
 
     /// The buffer for published messages. More of them may wait, since they are not sent again.
@@ -229,13 +237,13 @@ impl Links {
         writer.map(|(out, _)| out)
     }
 
-    /// The same buffer as [`writer`](Self::writer), and the node through which the link goes.
+    /// The same buffer as [`writer`](Self::writer), and where it leads.
     #[inline]
-    pub(crate) fn writer_and_relay(
+    pub(crate) fn writer_and_way(
         &mut self,
         name: LinkName,
         now: Time,
-    ) -> Option<(&mut Vec<u8>, Option<NodeId>)> {
+    ) -> Option<(&mut Vec<u8>, Way)> {
         self.writer_with_room(name, now, LINK_BYTES_MAX)
     }
 
@@ -245,13 +253,17 @@ impl Links {
         name: LinkName,
         now: Time,
         bytes_max: usize,
-    ) -> Option<(&mut Vec<u8>, Option<NodeId>)> {
+    ) -> Option<(&mut Vec<u8>, Way)> {
         let position = self.active_position(name);
         let link = &mut self.links[position];
         link.used_at = now;
         let is_paused = matches!(link.state, State::Idle { retry_at } if now < retry_at);
         let has_room = link.out.len() + link.sending < bytes_max;
-        (!is_paused && has_room).then_some((&mut link.out, link.name.relay))
+        let way = Way {
+            relay: link.name.relay,
+            incarnation: link.incarnation,
+        };
+        (!is_paused && has_room).then_some((&mut link.out, way))
     }
 
     /// Asks for a link. Returns whether it is open, so that frames are sent at the turn's end; if not, it is connected.

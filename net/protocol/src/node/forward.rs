@@ -197,6 +197,9 @@ pub struct Status {
 }
 
 impl Fence {
+    /// Stands for the incarnation in the connection's handshake, and takes one byte instead of six.
+    pub const AS_GREETED: u64 = 0;
+
     #[inline]
     fn encode(&self, out: &mut Vec<u8>) {
         varint::encode(self.epoch, out);

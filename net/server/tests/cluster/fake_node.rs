@@ -164,6 +164,10 @@ fn commands_for_another_start_or_for_all_nodes_are_not_executed() {
     head.fence.target_incarnation += 1;
     let other = fake.forward(&head, &[b"SET", b"key", b"value"]);
     assert_eq!(other, Said::Status(ForwardStatus::OtherIncarnation));
+    head.fence.sender_incarnation = Fence::AS_GREETED;
+    head.fence.target_incarnation = Fence::AS_GREETED;
+    let short = fake.forward(&head, &[b"GET", b"key"]);
+    assert_eq!(short, Said::Reply(b"$-1\r\n".to_vec()));
     let mut head = fake.head(1);
     let everywhere = fake.forward(&head, &[b"FLUSHALL"]);
     assert_eq!(everywhere, Said::Status(ForwardStatus::Refused));

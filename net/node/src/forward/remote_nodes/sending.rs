@@ -15,7 +15,7 @@ use crate::forward::forwards::combining::Group;
 use crate::forward::forwards::{Failure, Forward, Redirection, RequestId};
 use crate::forward::frames::encode;
 use crate::host::ConnectionId;
-use crate::link::links::Remote;
+use crate::link::links::{Remote, Way};
 use crate::wire::reply_room::RevocationKind;
 
 impl RemoteNodes<'_> {
@@ -108,15 +108,22 @@ impl RemoteNodes<'_> {
     ) -> Option<(RequestId, ForwardHead, &mut Vec<u8>)> {
         (!self.is_behind_detour(forward)).then_some(())?;
         let topology = self.view.get()?.topology();
-        let fence = Fence {
-            epoch: topology.epoch().0,
-            sender_incarnation: self.shared.incarnation.0,
-            target_incarnation: topology.member(forward.node)?.incarnation.0,
-        };
-        let (writer, relay) = self.links.writer_and_relay(
+        let target = topology.member(forward.node)?.incarnation;
+        let (writer, Way { relay, incarnation }) = self.links.writer_and_way(
             Remote::Node(forward.node).link_for(Purpose::Forward),
             self.now,
         )?;
+        let (sender_incarnation, target_incarnation) = match incarnation == Some(target)
+            && topology.format_level() >= FormatLevel::SHORT_FENCES
+        {
+            true => (Fence::AS_GREETED, Fence::AS_GREETED),
+            false => (self.shared.incarnation.0, target.0),
+        };
+        let fence = Fence {
+            epoch: topology.epoch().0,
+            sender_incarnation,
+            target_incarnation,
+        };
         debug_assert_ne!(
             relay,
             Some(forward.node),

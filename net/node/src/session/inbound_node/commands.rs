@@ -9,7 +9,7 @@ use fulmar_commands::Transaction;
 use fulmar_commands::table::{Merge, Scope, lookup};
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
-    AS_USER, BLOCKED, Encoder, Forward, ForwardHead, ForwardStatus, Goodbye, MoreArguments,
+    AS_USER, BLOCKED, Encoder, Fence, Forward, ForwardHead, ForwardStatus, Goodbye, MoreArguments,
     OutOfStep, PART_BYTES_MAX, Part, ReplyForm, Status,
 };
 use fulmar_protocol::resp::{RespVersion, Slices};
@@ -251,7 +251,8 @@ impl InboundNodeSession {
         context: &mut Context<'_, '_>,
     ) -> Option<Stop> {
         let said = forwarded.head.fence.sender_incarnation;
-        if !matches!(&self.phase, Phase::Open(proven) if proven.incarnation.0 == said) {
+        if !matches!(&self.phase, Phase::Open(proven) if said == Fence::AS_GREETED || said == proven.incarnation.0)
+        {
             return self.leave(Goodbye::Protocol, context);
         }
         let is_next =
@@ -452,7 +453,8 @@ impl InboundNodeSession {
             .dispatcher
             .nodes()
             .map(|nodes| nodes.shared().incarnation.0);
-        if own != Some(forwarded.head.fence.target_incarnation) {
+        let target = forwarded.head.fence.target_incarnation;
+        if target != Fence::AS_GREETED && own != Some(target) {
             return Err(Halt::Return(ForwardStatus::OtherIncarnation));
         }
         match NodeRequest::decode(args).ok_or(Halt::Return(ForwardStatus::Refused))? {
