@@ -8,7 +8,7 @@ from cluster import Cluster
 from cluster_data import is_error
 from cluster_network import Network
 from harness import require, wait_until
-from keeping.nodes import ONCE, master_of
+from keeping.nodes import ONCE, master_of, start_with_snapshots
 from redis_py import equal
 from resp import Closed
 from returning.setup import LAYOUTS, by_role, cut_off, write
@@ -29,6 +29,22 @@ def a_cut_off_standby_does_not_lead(context):
             node.kill()
         cluster.operator("adopt")
         wait_until(lambda: standby.call("SET", "lock", "second", "NX") == b"OK", 15, "it serves", 0.1)
+
+
+@check(timeout=60, **ONCE)
+def an_operator_ends_the_wait_after_a_stop(context):
+    """Only one node comes back, and would wait ten minutes for the others."""
+    with Cluster(context, 3, start=False, replicas=2) as cluster:
+        start_with_snapshots(cluster)
+        node = cluster.nodes[2]
+        write(node, [("SET", number, 1) for number in range(100)], replicas=2)
+        cluster.operator("stop", timeout=60)
+        for one in cluster.nodes:
+            one.server.wait(15)
+        node.start()
+        wait_until(lambda: node.log_lines("waiting for a quorum"), 15, "it has loaded")
+        cluster.operator("adopt", node=node)
+        wait_until(lambda: node.call("DBSIZE") == 100, 15, "it serves all keys", 0.1)
 
 
 @check(timeout=60, **ONCE)

@@ -116,13 +116,17 @@ impl Coordinator {
             && !topology.is_quorum(lives)
     }
 
-    /// A node that has restarted has only old data, so it first waits for the others, and leaves the branch to
-    /// members that have their data.
+    /// A node that has restarted has only old data, so it leaves the branch to members that have their data. It also
+    /// waits for the others to start, unless an operator says that they are gone.
     fn may_found(&self, topology: &Topology) -> bool {
         let has_data = |member: &Member| self.is_heard(member.id) && !self.has_restarted(member);
         match self.is_current() {
             true => !self.is_frozen(),
-            false => self.has_waited_for_restarts() && !topology.members().iter().any(has_data),
+            false => {
+                let is_asked = self.now < self.branches.allowed_until;
+                (self.has_waited_for_restarts() || is_asked && !self.awaits_loading_member())
+                    && !topology.members().iter().any(has_data)
+            }
         }
     }
 
