@@ -113,7 +113,7 @@ impl Membership {
         let next = Identity {
             node: own.node,
             incarnation: own.incarnation,
-            revision: own.next_revision().unwrap_or(own.revision),
+            revision: own.next_revision(),
             ..identity
         };
         let result = self

@@ -58,6 +58,9 @@ impl Identity {
     /// This one tells that each core has a port for cluster clients. They follow the one for the whole node.
     pub const CORE_PORTS: u32 = 1 << 28;
 
+    /// The bits of the revision below these four.
+    const COUNTED: u32 = Self::CORE_PORTS - 1;
+
     /// The number of cores that have a port of their own: all or none.
     pub fn core_ports_count(&self) -> u16 {
         if self.revision & Self::CORE_PORTS == 0 {
@@ -79,10 +82,10 @@ impl Identity {
         self.revision & Self::NODE_TLS != 0
     }
 
-    /// The next revision, which tells the same.
-    pub(super) fn next_revision(&self) -> Option<u32> {
-        let next = self.revision.checked_add(1 << u16::BITS)?;
-        ((next ^ self.revision) & Self::CORE_PORTS == 0).then_some(next)
+    /// The next revision, which tells the same. Its count wraps.
+    pub(super) fn next_revision(&self) -> u32 {
+        let next = self.revision.wrapping_add(1 << u16::BITS);
+        self.revision & !Self::COUNTED | next & Self::COUNTED
     }
 
     /// The port for cluster clients, if it has one.
@@ -98,9 +101,11 @@ impl Identity {
         (port != 0).then_some(port)
     }
 
-    /// Orders the identities of one node: the greatest is the newest.
-    pub fn version(&self) -> (Incarnation, u32) {
-        (self.incarnation, self.revision)
+    /// Compares two identities of one node.
+    fn is_newer_than(&self, other: &Self) -> bool {
+        let ahead = self.revision.wrapping_sub(other.revision) & Self::COUNTED;
+        self.incarnation > other.incarnation
+            || self.incarnation == other.incarnation && (1..Self::COUNTED / 2).contains(&ahead)
     }
 
     /// A node of which nothing else is known.
@@ -197,7 +202,7 @@ impl foca::Identity for Known {
     /// A node that others think dead proves with a new revision that it is not.
     fn renew(&self) -> Option<Self> {
         let mut identity = Identity::clone(&self.0);
-        identity.revision = identity.next_revision()?;
+        identity.revision = identity.next_revision();
         Some(Self::new(identity))
     }
 
@@ -206,6 +211,27 @@ impl foca::Identity for Known {
     }
 
     fn win_addr_conflict(&self, adversary: &Self) -> bool {
-        self.0.version() > adversary.0.version()
+        self.0.is_newer_than(&adversary.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use foca::Identity as _;
+
+    use super::{Identity, Key, Known};
+
+    #[test]
+    fn a_node_can_renew_itself_any_number_of_times() {
+        let mut known = Known::new(Identity {
+            revision: Identity::NODE_TLS | 6380,
+            ..Identity::named(Key::ANYBODY)
+        });
+        for _ in 0..10_000 {
+            let renewed = known.renew().unwrap();
+            assert!(renewed.win_addr_conflict(&known) && !known.win_addr_conflict(&renewed));
+            assert_eq!(renewed.0.revision & 0xF000_FFFF, Identity::NODE_TLS | 6380);
+            known = renewed;
+        }
     }
 }

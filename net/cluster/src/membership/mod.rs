@@ -6,7 +6,7 @@
 //!
 //! # Identities
 //! A node is known by its [`NodeId`](crate::NodeId); its [`Identity`] says the rest. Of two identities of one
-//! node the one with the higher incarnation counts, then the one with the higher revision. So a restarted
+//! node the one with the higher incarnation counts, then the one with the later revision. So a restarted
 //! node replaces its former self at once, and a node whose address changes takes a new revision.
 //!
 //! # Joining
