@@ -298,11 +298,6 @@ def the_first_at_a_new_address(context):
         require_whole(cluster, names)
 
 
-if __name__ == "__main__":
-    import run
-    sys.exit(run.main(module="cluster_return"))
-
-
 @check(timeout=90, shards=(1,), only="fulmar")
 def a_refusing_side_is_adopted(context):
     """Two of five are left, and keep the keys that they have."""
@@ -316,3 +311,24 @@ def a_refusing_side_is_adopted(context):
         cluster.operator("adopt", node=left[1])
         wait_until(lambda: all(len(node.status()["members"]) == 2 for node in left), 10, "a cluster of two")
         wait_until(lambda: [left[0].call("APPEND", key, "") for key in keys] == [4, 4], 10, "the keys can be written")
+
+
+@check(timeout=90, shards=(1,), only="fulmar")
+def an_adopted_side_takes_back_a_restarted_node(context):
+    """The new cluster has another name, which the restarted node reads from its directory. The ids of Sentinels contain it, too."""
+    with Cluster(context, 5, minority="refuse") as cluster:
+        stays, restarts = cluster.nodes[3:]
+        for node in cluster.nodes[:3]:
+            node.kill()
+        cluster.operator("adopt", node=stays)
+        cluster.wait_ready(owners=2)
+        ports = [one[one.index(b"port") + 1] for one in stays.call("SENTINEL", "SENTINELS", "mymaster")]
+        require(len(ports) == len(set(ports)), f"a Sentinel is listed twice: {ports}")
+        restarts.kill()
+        restarts.start()
+        cluster.wait_ready(owners=2)
+
+
+if __name__ == "__main__":
+    import run
+    sys.exit(run.main(module="cluster_return"))

@@ -125,6 +125,24 @@ def two_clusters_stay_two(context):
         require(not names_of(one.nodes[0]) & names_of(other.nodes[0]), "they know each other")
 
 
+@check(timeout=60, shards=(1,), only="fulmar")
+def at_the_address_of_another_clusters_member(context):
+    """A new node joins its own cluster, although another with the same secret has found it first."""
+    with Cluster(context, 2) as old, Cluster(context, 2, start=False) as new:
+        gone, (founder, joiner) = old.nodes[0], new.nodes
+        gone.kill()
+        founder.flags.update(join=None, bootstrap_expect=None)
+        joiner.flags.update(join=founder.join_address, bootstrap_expect=None)
+        joiner.cluster_port = gone.cluster_port
+        joiner.start()
+        time.sleep(PATIENCE_SECONDS)
+        founder.start()
+        new.wait_ready(owners=2)
+        require(not names_of(old.nodes[1]) & names_of(joiner), "they know each other")
+        # It could not drain.
+        old.nodes[1].kill()
+
+
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def another_secret(context):
     """A node with a wrong cluster secret, or none, cannot join."""

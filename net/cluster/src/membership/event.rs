@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::ClusterId;
-
 use super::Identity;
 
 /// Something became known.
@@ -18,8 +16,6 @@ pub enum Event {
     /// The others thought that this node was gone. It has told them that it is not, and continues under this
     /// identity.
     Renewed(Arc<Identity>),
-    /// The cluster became known.
-    ClusterLearnt(ClusterId),
 }
 
 /// What is known of a node that is not gone.

@@ -68,9 +68,6 @@ impl Membership {
             return;
         };
         let own = self.foca.identity().0.key();
-        if let Some(cluster) = datagram.cluster.filter(|_| to == own) {
-            self.learn_cluster(cluster);
-        }
         let result = if to == Key::ANYBODY {
             let mut addressed = Vec::with_capacity(datagram.payload.len());
             encode_key(own, &mut addressed);
@@ -129,12 +126,9 @@ impl Membership {
         debug_assert!(result.is_ok(), "a header always has room");
     }
 
-    /// Sets the cluster if none is known yet: this node founded it, or heard of it elsewhere.
-    pub fn learn_cluster(&mut self, cluster: ClusterId) {
-        if self.cluster.is_none() {
-            self.cluster = Some(cluster);
-            self.outbox.push_event(Event::ClusterLearnt(cluster));
-        }
+    /// Sets the cluster, which gets a new name when a branch is adopted.
+    pub fn set_cluster(&mut self, cluster: ClusterId) {
+        self.cluster = Some(cluster);
     }
 
     /// The next datagram to send, and where to.
@@ -170,11 +164,6 @@ impl Membership {
     /// This node, as it tells the others.
     pub fn identity(&self) -> &Arc<Identity> {
         &self.foca.identity().0
-    }
-
-    /// The cluster, once it is known.
-    pub fn cluster(&self) -> Option<ClusterId> {
-        self.cluster
     }
 
     /// What was dropped so far.

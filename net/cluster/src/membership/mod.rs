@@ -11,8 +11,8 @@
 //!
 //! # Joining
 //! A node that knows only an address announces itself there. It writes to node 0, which means any receiver,
-//! and gives cluster 0, which means that it knows none. Members answer. The node joins the cluster of the
-//! first datagram that is addressed to itself, and from then on ignores other clusters, as members do.
+//! and gives cluster 0, which means that it knows none. Members answer. Only a topology tells the node
+//! its cluster, since another one may be looking for a former member at its address. From then on it ignores other clusters.
 //!
 //! ```text
 //! datagram: | kind, cluster | to: node, incarnation, revision | from: identity | message | updates | code |

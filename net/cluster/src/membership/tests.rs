@@ -188,12 +188,6 @@ fn all_find_each_other_though_datagrams_are_lost() {
         let mut network = Network::of(nodes, nodes + loss_percent, loss_percent);
         let took = network.complete_within_ms(within_ms);
         println!("{nodes} nodes, {loss_percent} % lost: complete after {took} ms");
-        assert!(
-            network
-                .nodes
-                .values()
-                .all(|node| node.cluster() == Some(CLUSTER))
-        );
         let refused = |node: &Membership| {
             let counters = node.counters();
             counters.datagrams_refused + counters.datagrams_malformed + counters.datagrams_foreign
@@ -316,38 +310,21 @@ fn datagrams_of_other_clusters_and_secrets_are_dropped() {
 }
 
 #[test]
-fn a_node_takes_on_a_cluster_only_from_what_is_addressed_to_it() {
-    let mut member = Membership::new(
-        identity(1, 1, address(1)),
-        Config::new(ClusterSecret::new(b"secret"), Some(CLUSTER)),
-        1,
-    );
-    // The member probes a node that had the address before.
-    let mut former = Membership::new(
-        identity(2, 1, address(2)),
-        Config::new(ClusterSecret::new(b"secret"), None),
-        2,
-    );
-    former.join(address(1), Time(0));
-    let (_, announcement) = former.poll_datagram().expect("an announcement");
-    member.handle_datagram(&announcement, Time(0));
-    let (_, answer) = member.poll_datagram().expect("an answer");
-    let mut newcomer = Membership::new(
-        identity(3, 1, address(2)),
-        Config::new(ClusterSecret::new(b"secret"), None),
-        3,
-    );
-    newcomer.handle_datagram(&answer, Time(0));
-    assert_eq!(
-        (newcomer.cluster(), newcomer.known_nodes().count()),
-        (None, 0)
-    );
-    former.handle_datagram(&answer, Time(0));
-    assert_eq!(
-        (former.cluster(), former.known_nodes().count()),
-        (Some(CLUSTER), 1)
-    );
-    assert_eq!(former.poll_event(), Some(Event::ClusterLearnt(CLUSTER)));
+fn a_new_node_that_another_cluster_has_found_can_still_join_its_own() {
+    let node = |id, cluster| {
+        let config = Config::new(ClusterSecret::new(b"secret"), cluster);
+        Membership::new(identity(id, 1, address(id)), config, id)
+    };
+    let mut new = node(3, None);
+    for mut member in [node(1, Some(ClusterId(78))), node(2, Some(CLUSTER))] {
+        new.join(member.identity().cluster_address, Time(0));
+        while let Some((_, bytes)) = new.poll_datagram() {
+            member.handle_datagram(&bytes, Time(0));
+        }
+        let (_, answer) = member.poll_datagram().expect("an answer");
+        new.handle_datagram(&answer, Time(0));
+    }
+    assert_eq!(new.known_nodes().count(), 2);
 }
 
 #[test]

@@ -140,7 +140,7 @@ impl Control<'_> {
             fulmar_engine::Time(self.process.host.boot_ms()),
         );
         self.shared.set_cluster(topology.cluster());
-        self.discovery.membership.learn_cluster(topology.cluster());
+        self.discovery.membership.set_cluster(topology.cluster());
         note(topology, self.shared.own);
         match &self.installed {
             Some(before) => self.log_member_changes(before, topology),

@@ -32,7 +32,7 @@ impl Sentinels {
     /// As in Redis, a replica stays one when it is gone, and so does the master of the layout `whole`.
     pub(crate) fn note_live(&mut self, before: &[Instance], live: &[Instance], is_whole: bool) {
         for new in live.iter().filter(|one| !one.is_among(before)) {
-            let place = self.absent.iter().position(|one| one.id == new.id);
+            let place = self.absent.iter().position(|one| one.node() == new.node());
             if !self.absent.is_empty() {
                 self.absent.remove(place.unwrap_or(0));
             }
@@ -124,8 +124,13 @@ impl Instance {
             .collect()
     }
 
+    /// Unlike its `id`, this stays when an adopted cluster gets a new name.
+    fn node(&self) -> Option<NodeId> {
+        self.member.map(|(node, _)| node)
+    }
+
     fn is_among(&self, all: &[Self]) -> bool {
-        all.iter().any(|one| one.id == self.id)
+        all.iter().any(|one| one.node() == self.node())
     }
 
     pub(crate) fn describe(
