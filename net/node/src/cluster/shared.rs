@@ -22,6 +22,7 @@ use crate::config::cluster::ClusterConfig;
 use crate::link::connection_generations::ConnectionGenerations;
 use crate::link::detour_report::Detours;
 use crate::link::greeting::Refusal;
+use crate::link::links::Remote;
 use crate::locks::lock;
 use crate::stats::counters::Counter;
 
@@ -234,10 +235,14 @@ impl Shared {
         known.map(|&(_, address, _)| address)
     }
 
-    /// Whether the node at this address supports TLS; true for an unknown node.
-    pub(crate) fn understands_tls(&self, address: SocketAddr) -> bool {
+    /// Whether the node that was dialled at this address supports TLS; true for an unknown node.
+    pub(crate) fn understands_tls(&self, remote: Remote, address: SocketAddr) -> bool {
         let addresses = lock(&self.addresses);
-        let known = addresses.iter().find(|(_, known, _)| *known == address);
+        // A node that has left may have had the same address.
+        let known = addresses.iter().find(|&&(node, known, _)| match remote {
+            Remote::Node(dialled) => node == dialled,
+            Remote::Seed(_) => known == address,
+        });
         known.is_none_or(|&(.., understands)| understands)
     }
 

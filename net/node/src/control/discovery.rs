@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use fulmar_cluster::membership::{Event, Identity, Membership, NodeState};
+use fulmar_cluster::topology::MEMBERS_MAX;
 use fulmar_cluster::{NodeId, Time, Topology};
 
 use super::names::Names;
@@ -23,6 +24,8 @@ const CALL_MS: u64 = 500;
 const FIRST_CALLS_MS: u64 = 20;
 /// How often names are resolved and unknown seeds are contacted while nobody is missing.
 const ROUTINE_MS: u64 = 30_000;
+/// With more known nodes, those that have left are forgotten.
+const KNOWN_MAX: usize = 2 * MEMBERS_MAX;
 
 /// A node's knowledge of addresses.
 pub(crate) struct Discovery {
@@ -270,12 +273,22 @@ impl Discovery {
             }
         }
         if has_news {
+            self.forget_departed();
             let known = self.known.values();
             let addresses =
                 known.map(|node| (node.node, node.cluster_address, node.understands_tls()));
             shared.set_addresses(addresses.collect());
         }
         has_news
+    }
+
+    fn forget_departed(&mut self) {
+        if self.known.len() > KNOWN_MAX {
+            let living =
+                BTreeSet::from_iter(self.membership.known_nodes().map(|(one, _)| one.node));
+            (self.known)
+                .retain(|node, _| living.contains(node) || self.remembered.0.contains_key(node));
+        }
     }
 
     /// Notes where the members of `topology` are. Returns the new text of the file, if it has changed.

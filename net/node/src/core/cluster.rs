@@ -1,6 +1,7 @@
 //! The cluster's part in a turn: opens links, passes replies from other nodes to their connections, and sends
 //! the messages of the turn.
 
+use fulmar_cluster::NodeId;
 use fulmar_protocol::node::Goodbye;
 
 use super::Core;
@@ -10,7 +11,7 @@ use crate::connection::{Connection, Encryption, Progress};
 use crate::dispatch::waits::Wake;
 use crate::forward::forwards::Target;
 use crate::host::{Backend, ConnectionId, Socket};
-use crate::link::links::{LinkAction, Remote};
+use crate::link::links::LinkAction;
 use crate::locks::lock;
 use crate::request::jobs::news::offer_news;
 use crate::tls::Purpose;
@@ -197,20 +198,17 @@ impl<B: Backend> Core<'_, B> {
         let Some(nodes) = self.dispatcher.nodes_mut() else {
             return;
         };
-        let links = nodes.take_wanted_links().into_iter().map(|name| {
-            let remote = name.relay.map_or(name.remote, Remote::Node);
-            (Dialled::Link(name), remote)
-        });
+        let links = nodes.take_wanted_links().into_iter().map(Dialled::Link);
         let relays = nodes.relays.take_wanted().into_iter();
-        let relays = relays.map(|(number, node)| (Dialled::Relay(number), Remote::Node(node)));
-        for (dialled, remote) in links.chain(relays) {
-            let address = nodes.address_of(remote);
+        let relays = relays.map(|(number, node)| Dialled::Relay(number, node));
+        for dialled in links.chain(relays) {
+            let address = nodes.address_of(dialled.remote());
             let socket =
                 address.and_then(|address| Some((address, self.process.host.socket_for(address)?)));
             let Some((address, socket)) = socket else {
                 match dialled {
                     Dialled::Link(name) => nodes.link_failed(name),
-                    Dialled::Relay(number) => nodes.relays.failed(number),
+                    Dialled::Relay(number, _) => nodes.relays.failed(number),
                 }
                 continue;
             };
@@ -225,8 +223,8 @@ impl<B: Backend> Core<'_, B> {
         let (name, socket) = match self.connecting.take(id) {
             None => return,
             Some((Dialled::Link(name), socket)) => (name, socket),
-            Some((Dialled::Relay(number), socket)) => {
-                return self.handle_relayed(number, socket, result);
+            Some((Dialled::Relay(number, node), socket)) => {
+                return self.handle_relayed((number, node), socket, result);
             }
         };
         let Some(nodes) = self.dispatcher.nodes_mut() else {
@@ -241,7 +239,7 @@ impl<B: Backend> Core<'_, B> {
             }
             return;
         }
-        let id = self.insert_outbound(socket, Service::OutboundNode(name));
+        let id = self.insert_outbound(socket, Dialled::Link(name));
         if let Some(nodes) = self.dispatcher.nodes_mut() {
             nodes.link_connected(name, id);
         }
@@ -252,11 +250,16 @@ impl<B: Backend> Core<'_, B> {
     }
 
     /// Adds a connection that this node has opened.
-    fn insert_outbound(&mut self, socket: Box<dyn Socket>, service: Service) -> ConnectionId {
+    fn insert_outbound(&mut self, socket: Box<dyn Socket>, dialled: Dialled) -> ConnectionId {
+        let service = match dialled {
+            Dialled::Link(name) => Service::OutboundNode(name),
+            Dialled::Relay(..) => Service::Relay,
+        };
         let now = self.dispatcher.now().time;
         let address = socket.remote_address();
         let known = self.process.cluster.as_ref().zip(address);
-        let understands_tls = known.is_none_or(|(shared, address)| shared.understands_tls(address));
+        let understands_tls =
+            known.is_none_or(|(shared, address)| shared.understands_tls(dialled.remote(), address));
         let tls = self.process.tls.as_ref();
         let tls = tls.filter(|tls| tls.is_used_with_node(understands_tls));
         let stream = tls.and_then(|tls| tls.stream(Purpose::OutboundNode));
@@ -268,7 +271,12 @@ impl<B: Backend> Core<'_, B> {
     }
 
     /// Handles the result of connecting to a node that another node wants to reach through this one.
-    fn handle_relayed(&mut self, number: u32, socket: Box<dyn Socket>, result: i32) {
+    fn handle_relayed(
+        &mut self,
+        (number, node): (u32, NodeId),
+        socket: Box<dyn Socket>,
+        result: i32,
+    ) {
         let Some(nodes) = self.dispatcher.nodes_mut() else {
             return;
         };
@@ -276,7 +284,7 @@ impl<B: Backend> Core<'_, B> {
             nodes.relays.failed(number);
             return;
         }
-        let id = self.insert_outbound(socket, Service::Relay);
+        let id = self.insert_outbound(socket, Dialled::Relay(number, node));
         let nodes = self.dispatcher.nodes_mut();
         if !nodes.is_some_and(|nodes| nodes.relays.connected(number, id))
             && let Some(connection) = self.connections.get_mut(id)

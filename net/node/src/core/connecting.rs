@@ -1,14 +1,26 @@
 //! Sockets on their way to other nodes.
 
+use fulmar_cluster::NodeId;
+
 use crate::host::{ConnectionId, Socket};
-use crate::link::links::LinkName;
+use crate::link::links::{LinkName, Remote};
 
 /// What a socket is connected for.
 #[derive(Clone, Copy)]
 pub(super) enum Dialled {
     Link(LinkName),
-    /// The relay of this number.
-    Relay(u32),
+    /// The relay of this number, to this node.
+    Relay(u32, NodeId),
+}
+
+impl Dialled {
+    /// Who is at the other end of the socket.
+    pub(super) fn remote(self) -> Remote {
+        match self {
+            Self::Link(name) => name.relay.map_or(name.remote, Remote::Node),
+            Self::Relay(_, node) => Remote::Node(node),
+        }
+    }
 }
 
 /// Sockets with a connect in progress, by the id of their completion.

@@ -63,6 +63,17 @@ fn set_bar(now: Time) -> Forward {
 }
 
 #[test]
+fn a_former_node_at_the_same_address_does_not_decide_on_tls() {
+    let (shared, address) = (shared(), ([10, 0, 0, 2], 16_379).into());
+    shared.set_addresses(vec![
+        (NodeId(2), address, false),
+        (NodeId(3), address, true),
+    ]);
+    let understands = |node| shared.understands_tls(Remote::Node(NodeId(node)), address);
+    assert_eq!([2, 3].map(understands), [false, true]);
+}
+
+#[test]
 fn a_replaced_detour_loses_no_reply() {
     for is_command in [true, false] {
         let shared = shared();
