@@ -8,7 +8,7 @@ import sys
 import time
 
 from checks import check, parallel
-from cluster import Cluster
+from cluster import Cluster, fields
 from harness import Skip, require, wait_until
 from keeping.data import send_all
 from resp import Closed, Connection, decode, encode
@@ -389,6 +389,23 @@ def in_a_cluster(context):
         cluster.wait_ready(60)
         write("5")
         expect_current(keepers, "5", "after ranges moved")
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def clients_that_have_left_are_forgotten(context):
+    """Also while another client tracks their key, which never changes. That client is told."""
+    with context.serve() as server:
+        stays = Keeper(server.port)
+        stays.read(["key"])
+        for _ in range(500):
+            with Connection(server.port) as link:
+                link.ok("HELLO", 3)
+                link.ok("CLIENT", "TRACKING", "ON")
+                link.call("GET", "key")
+        with Connection(server.port) as link:
+            count = int(fields(link.call("INFO"))["tracking_total_items"])
+        require(count < 200, f"the key has {count} readers")
+        stays.forgets_all("the key is invalidated")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")

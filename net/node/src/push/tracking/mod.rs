@@ -43,6 +43,8 @@ const KEYS_MAX: u64 = 1_000_000;
 const MEMORY_SHARE: u64 = 8;
 /// The most keys that are dropped at a tick if there are too many.
 const DROPPED_PER_TICK: usize = 10_000;
+/// A key is dropped once most of its readers, and more than so many, have stopped tracking.
+const GONE_READERS_MIN: usize = 64;
 
 /// What follows the head of an invalidation of all keys.
 const ALL_KEYS: [&str; 2] = ["$-1\r\n", "_\r\n"];
@@ -253,8 +255,15 @@ impl Tracking {
         else {
             return;
         };
+        let readers_max = 2 * self.clients_count.load(Ordering::Relaxed) + GONE_READERS_MIN;
         for key in keys {
-            self.table.insert(self.range_of.range(key), key, id);
+            let range = self.range_of.range(key);
+            // A key that never changes would collect the ids of all clients that have ever read it.
+            if self.table.insert(range, key, id) > readers_max
+                && let Some(readers) = self.table.take(range, key)
+            {
+                self.notify(&readers, key, None);
+            }
             // Two are dropped for each new key, so that a lower `keys_max` is reached after some time.
             let _ = self.drop_one() && self.drop_one();
         }

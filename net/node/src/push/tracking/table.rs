@@ -46,7 +46,8 @@ impl Table {
         Part::with_hasher(self.hasher)
     }
 
-    pub(super) fn insert(&self, range: Range, key: &[u8], id: u64) {
+    /// Returns the number of the key's readers.
+    pub(super) fn insert(&self, range: Range, key: &[u8], id: u64) -> usize {
         let all = || {
             (0..RANGES_COUNT)
                 .map(|_| Mutex::new(self.empty_part()))
@@ -58,13 +59,14 @@ impl Table {
             part.insert(key.into(), vec![id]);
             self.keys_count.fetch_add(1, Ordering::Relaxed);
             self.count_added(1, key.len() + KEY_BYTES);
-            return;
+            return 1;
         };
         // New clients have the highest ids.
         if let Err(place) = readers.binary_search(&id) {
             readers.insert(place, id);
             self.count_added(1, READER_BYTES);
         }
+        readers.len()
     }
 
     /// Removes a key.
@@ -157,7 +159,7 @@ mod tests {
     fn memory_follows_the_keys() {
         let (table, range) = (Table::new(KeyHasher::new([1, 2, 3, 4])), Range::of(b"tag"));
         let keys = || (0..10_000_u32).map(u32::to_le_bytes);
-        keys().for_each(|key| table.insert(range, &key, 1));
+        keys().for_each(|key| assert_eq!(table.insert(range, &key, 1), 1));
         keys().for_each(|key| drop(table.take(range, &key)));
         assert!(table.take_range(range).capacity() <= 64);
     }
