@@ -193,10 +193,44 @@ def a_failing_disk_stops_nothing(context):
         require(link.ok("KEYS", "*") == [b"kept"], "the previous snapshot is gone")
 
 
+def injecting(path, call, fault):
+    return ["strace", "-D", "-f", "-o", "/dev/null", "--seccomp-bpf", "-P", path, "-e", f"trace={call}", "-e", f"inject={call}:{fault}"]
+
+
 def delayed(folder, call, micros, when="1+"):
-    path = f"{folder}/cache.snapshot" + ("" if call == "pread64" else ".new")
-    return ["strace", "-D", "-f", "-o", "/dev/null", "--seccomp-bpf", "-P", path, "-e", f"trace={call}", "-e",
-            f"inject={call}:delay_enter={micros}:when={when}"]
+    return injecting(f"{folder}/cache.snapshot" + ("" if call == "pread64" else ".new"), call, f"delay_enter={micros}:when={when}")
+
+
+@check(timeout=60, **ONCE)
+def no_fault_of_the_disk_or_the_clock_makes_a_used_snapshot_fresh(context):
+    for fault in "the mark is not written", "the mark is not read", "the clock was ahead":
+        folder = tempfile.mkdtemp()
+        options, used = {"snapshot_dir": folder, "snapshot_max_age": 1}, f"{folder}/cache.snapshot.used"
+        with context.serve(**options) as server, loaded(server.port) as link:
+            link.ok("SET", "deleted", 1)
+        wrapper = injecting(f"{used}.new", "write", "error=ENOSPC") if fault == "the mark is not written" else ()
+        time.sleep(1)
+        with crashing(context, **options, wrapper=wrapper) as server, loaded(server.port) as link:
+            had_key = link.ok("DEL", "deleted")
+        if fault == "the clock was ahead":
+            pathlib.Path(folder, "cache.snapshot.current").write_text(f"{pathlib.Path(used).read_text().strip()} {1 << 42}\n")
+        wrapper = injecting(used, "openat", "error=EIO:when=1") if fault == "the mark is not read" else ()
+        with crashing(context, **options, wrapper=wrapper) as server, loaded(server.port) as link:
+            require(not (had_key and link.ok("EXISTS", "deleted")), f"{fault}: the deleted key is back")
+
+
+@check(timeout=30, **ONCE)
+def a_failed_rename_or_sync_leaves_one_snapshot(context):
+    folder = tempfile.mkdtemp()
+    with crashing(context, snapshot_dir=folder, wrapper=injecting(folder, "fsync", "error=EINVAL")) as server, loaded(server.port) as link:
+        for command in ("SET", "short", 1), ("SET", "long", "x" * 3_000_000), ("SAVE",), ("SAVE",):
+            link.ok(*command)
+    # It can't load the long value, so it must keep the file.
+    wrapper = injecting(f"{folder}/cache.snapshot.new", "rename,renameat,renameat2", "error=ENOSPC")
+    with crashing(context, snapshot_dir=folder, max_value_size="1MiB", wrapper=wrapper) as server, loaded(server.port) as link:
+        require("No space left" in str(link.call("SAVE")), server.log_tail())
+    with crashing(context, snapshot_dir=folder) as server, loaded(server.port) as link:
+        equal(link.ok("DBSIZE"), 2, "the keys")
 
 
 @check(timeout=30, **ONCE)

@@ -97,8 +97,7 @@ impl Found {
                     && reason_to_wait(summary, policies, config)
                         .inspect(|why| tracing::warn!("clients wait for the snapshot to load despite --serve-while-loading, since {why}"))
                         .is_none();
-                found.is_kept =
-                    host.read(&snapshots.kept_file()).ok() == Some(mark_of(contents.id()));
+                found.is_kept = may_be_marked(&snapshots.kept_file(), contents.id(), host);
                 (found.seeds, found.contents) = (contents.summary.seeds, Some(contents));
             }
             Err(why) => report_refusal(snapshots, &why, host),
@@ -178,16 +177,20 @@ fn check_age(
     (config, policies): (&SnapshotConfig, &[Eviction]),
     host: &dyn Host,
 ) -> Result<bool, String> {
-    let (summary, mark) = (&contents.summary, mark_of(contents.id()));
-    let used = host.read(&config.used_file());
-    // If it could not be marked later, it would count as the last state for ever.
+    let (summary, id) = (&contents.summary, contents.id());
+    // If it could not be marked later, it would count as the last state for ever. So the mark of another id is tried.
     let is_last_state = summary.occasion != Occasion::Running
-        && used.as_ref().ok() != Some(&mark)
-        && (host.replace(&config.used_file(), &used.unwrap_or_default())).is_ok();
-    let age_ms = (host.unix_time().as_millis()).saturating_sub(current_unix_ms.into());
+        && !may_be_marked(&config.used_file(), id, host)
+        && write_mark(&config.used_file(), !id, host);
+    let age_ms = age_ms(current_unix_ms, host);
     let age_max = config.age_max_for(summary.saving_ms());
     let (seconds, seconds_max) = (age_ms / 1_000, age_max.as_secs());
     let is_old = age_ms >= age_max.as_millis();
+    if is_old && current_unix_ms > host.unix_ms() {
+        tracing::warn!(
+            "the snapshot is dated {seconds} s in the future, which counts as its age; check the clock"
+        );
+    }
     if is_last_state {
         Ok(false)
     } else if !is_old
@@ -210,13 +213,25 @@ fn check_age(
 /// To be called after [`check_age`], which corrects the occasion.
 fn outdated_ranges(summary: &Summary, config: &SnapshotConfig, host: &dyn Host) -> RangeSet {
     let is_old = |&(_, unix_ms): &(RangeSet, u64)| {
-        (host.unix_time().as_millis()).saturating_sub(unix_ms.into())
-            >= config.age_max_for(summary.saving_ms()).as_millis()
+        age_ms(unix_ms, host) >= config.age_max_for(summary.saving_ms()).as_millis()
     };
     summary
         .stale_ranges()
         .filter(|stale| summary.occasion == Occasion::Running && is_old(stale))
         .map_or(RangeSet::EMPTY, |(ranges, _)| ranges)
+}
+
+/// A time in the future shows that a clock is or was wrong. It is trusted no more than one so far in the past.
+fn age_ms(unix_ms: u64, host: &dyn Host) -> u128 {
+    host.unix_ms().abs_diff(unix_ms).into()
+}
+
+/// A mark that can't be read counts as set, which is the safe side for both kinds.
+fn may_be_marked(path: &Path, id: u64, host: &dyn Host) -> bool {
+    match host.read(path) {
+        Ok(mark) => mark == mark_of(id),
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
 }
 
 fn mark_of(id: u64) -> Vec<u8> {

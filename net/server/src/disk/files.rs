@@ -55,7 +55,11 @@ pub(super) fn beside(path: &Path) -> PathBuf {
 /// Makes the name of a file durable.
 pub(super) fn sync_directory_of(path: &Path) -> io::Result<()> {
     let directory = path.parent().filter(|one| !one.as_os_str().is_empty());
-    fs::File::open(directory.unwrap_or_else(|| Path::new(".")))?.sync_all()
+    match fs::File::open(directory.unwrap_or_else(|| Path::new(".")))?.sync_all() {
+        // Some file systems can't sync a directory.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        synced => synced,
+    }
 }
 
 /// The command that lets this process use `path`, to be appended to the text of `error`. Empty if permissions are not

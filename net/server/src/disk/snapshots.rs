@@ -310,7 +310,8 @@ impl Job {
         if (id.is_none() || id != self.replaces) && self.path.is_file() {
             let kept = kept_names(&self.path).find(|name| !name.exists());
             let kept = kept.ok_or(io::ErrorKind::AlreadyExists)?;
-            fs::rename(&self.path, &kept)?;
+            // With a link, there still is a snapshot if the next step fails.
+            fs::hard_link(&self.path, &kept).or_else(|_| fs::rename(&self.path, &kept))?;
             tracing::warn!(
                 "a snapshot that may have the only copies of some keys is kept as {}; delete it if it is not needed",
                 kept.display()
