@@ -167,6 +167,25 @@ def configured_passwords(context):
 
 
 @check(timeout=60, shards=(1,), only="fulmar")
+def an_earlier_command_does_not_open_a_joining_node(context):
+    with Cluster(context, 2, start=False, requirepass="sesame", bootstrap_expect=None, join=None) as cluster:
+        founder, joiner = cluster.nodes
+        founder.start()
+        with founder.connect() as link:
+            for command in ("AUTH", "sesame"), ("CONFIG", "SET", "requirepass", ""), ("ACL", "SETUSER", "later", "on", ">word"):
+                link.ok(*command)
+        joiner.flags = {"join": founder.join_address}
+        joiner.start()
+        wait_until(lambda: joiner.call("AUTH", "later", "word") == b"OK", 10, "it has the users")
+        require("NOAUTH" in str(joiner.call("DBSIZE")), "it is open")
+        for password in "other", "":
+            with founder.connect() as link:
+                link.call("AUTH", "other")
+                link.ok("CONFIG", "SET", "requirepass", password)
+        wait_until(lambda: joiner.call("PING") == b"PONG", 5, "a later command opens it")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
 def a_password_of_config_set_can_be_revoked_at_any_node(context):
     def valid(node):
         with node.connect() as link:

@@ -51,6 +51,7 @@ pub(crate) struct Access {
 /// The changes of a cluster's users.
 struct ClusterUsers {
     own: NodeId,
+    started_boot_ms: u64,
     records: Mutex<UserRecords>,
     /// The number of changes that this node has made.
     own_changes: AtomicU64,
@@ -73,6 +74,7 @@ impl Access {
         password: Option<Password>,
         cluster: Option<(NodeId, &Path)>,
     ) -> Result<Self, String> {
+        let started_boot_ms = host.boot_ms();
         let access = Self {
             host,
             users: Mutex::default(),
@@ -86,6 +88,7 @@ impl Access {
             log: Mutex::default(),
             cluster: cluster.map(|(own, directory)| ClusterUsers {
                 own,
+                started_boot_ms,
                 records: Mutex::default(),
                 own_changes: AtomicU64::new(0),
                 is_cut_off: AtomicBool::new(false),
@@ -504,6 +507,13 @@ impl Access {
             is_news = !names.is_empty();
             for name in &names {
                 records.apply(name, users, configured);
+            }
+            // A command from before its start does not open a node that was started with a password.
+            let started_ms =
+                (cluster.started_boot_ms).saturating_add_signed(self.host.unix_offset_ms());
+            let stamp = records.stamp(b"default");
+            if names.contains(&b"default"[..]) && stamp.is_some_and(|(ms, _)| ms < started_ms) {
+                demand(configured.latest, users);
             }
         });
         if is_news {
