@@ -12,6 +12,7 @@ import time
 from checks import check
 from cluster import Cluster, Node
 from harness import STOP_SECONDS_MAX, require, wait_until
+from keeping.snapshots import delayed
 from memcached.wire import Link, three_nodes
 from redis_py import equal
 from resp import Closed, Connection, Frames, encode
@@ -212,6 +213,22 @@ def what_cannot_work_is_refused(context):
             for link, command in ((writer, "EXEC"), (reader, "DBSIZE")):
                 with contextlib.suppress(Closed, ConnectionError):
                     require(False, f"{command} is answered with {link.call(command)}")
+
+
+@check(timeout=60, **ONCE)
+def a_loading_node_knows_the_changed_layout(context):
+    """Clients select their database as soon as they connect."""
+    with Cluster(context, 1, start=False) as cluster:
+        node, folder = cluster.nodes[0], f"{cluster.directory}/snapshots"
+        node.flags["snapshot_dir"] = folder
+        cluster.start()
+        cluster.operator("layout", "whole")
+        node.call("SET", "key", 1)
+        node.terminate()
+        node.wrapper = delayed(folder, "pread64", 200_000)
+        node.start()
+        equal((node.call("SELECT", 3), node.info("persistence")["loading"]), (b"OK", "1"), "SELECT, and whether it loads")
+        wait_until(lambda: node.call("GET", "key") == b"1", 15, "it has loaded")
 
 
 @check(timeout=60, **ONCE)

@@ -54,6 +54,10 @@ impl MemberParts {
         let member_view = MemberView::new(cluster.announce_host.as_str().into(), announced, true);
         let shared = Shared::new(cluster.clone(), state.node, state.incarnation, member_view);
         let known = state.saved.topology.as_ref();
+        // Clients may select a database while the snapshot is loaded.
+        if let Some(topology) = known {
+            shared.set_whole(topology.is_whole());
+        }
         let gossip = Gossip::new(
             shared.secret.clone(),
             known.map(|topology| topology.cluster()),
@@ -161,7 +165,7 @@ fn coordinator(
         cores: config.shards,
         weight: cluster.weight,
         zone: cluster.zone.clone(),
-        memory_mib: cluster.memory_mib(config.memory_bytes_max, config),
+        memory_mib: cluster.memory_mib(config.memory_bytes_max, config.eviction, config),
     };
     let name = ClusterId::founded(host.random());
     // With --bootstrap-expect, `Founding` decides later who founds it. The targets are known once

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use fulmar_cluster::Layout;
 use fulmar_cluster::{FormatLevel, Zone};
+use fulmar_engine::Eviction;
 
 use super::endpoint::Endpoint;
 
@@ -75,13 +76,18 @@ impl ClusterConfig {
             .wrapping_add(self.announce_port.unwrap_or(resp_port))
     }
 
-    /// What the node offers the cluster if it has this memory limit. With flash, that does not tell how much it can hold,
+    /// What the node offers the cluster with this memory limit and policy. With flash, the limit does not tell how much it can hold,
     /// unless its policy protects keys: these stay in memory.
-    pub(crate) fn memory_mib(&self, limit_bytes: u64, config: &super::Config) -> Option<u32> {
+    pub(crate) fn memory_mib(
+        &self,
+        limit_bytes: u64,
+        eviction: Eviction,
+        config: &super::Config,
+    ) -> Option<u32> {
         if self.is_vote_only {
             return Some(0);
         }
-        (config.flash.is_none() || !config.eviction.may_lose(false))
+        (config.flash.is_none() || !eviction.may_lose(false))
             .then(|| u32::try_from(limit_bytes >> 20).unwrap_or(u32::MAX).max(1))
     }
 

@@ -23,7 +23,11 @@ impl Control<'_> {
 
 fn offered_mib(process: &Process) -> Option<u32> {
     let config = process.config.cluster.as_ref()?;
-    config.memory_mib(process.budget.limit() as u64, &process.config)
+    config.memory_mib(
+        process.budget.limit() as u64,
+        process.tuning.eviction(),
+        &process.config,
+    )
 }
 
 /// Logs and counts the ranges whose primaries are smaller than this node, and too small for what it has of each.

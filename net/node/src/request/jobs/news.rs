@@ -274,7 +274,9 @@ pub(crate) fn apply(kind: &[u8], text: &[u8], from: NodeId, context: &mut Contex
             let is_newer = match *known {
                 Some((old, old_ms)) => (unix_ms, new.to_bits()) > (old_ms, old.to_bits()),
                 None => {
-                    !own.classes().are_enabled() || unix_ms.cast_signed() > process.started.unix_ms
+                    // By the present clock, which may have been corrected since.
+                    let started_ms = context.dispatcher.now().unix_ms_at(process.started.time);
+                    !own.classes().are_enabled() || unix_ms.cast_signed() > started_ms
                 }
             };
             if !is_newer {
