@@ -215,6 +215,9 @@ fn serve(
     warn_of_misspelt_variables();
     config.file = settings.file()?;
     config.log = Some(log.clone());
+    if let Some(snapshots) = &mut config.snapshots {
+        snapshots.may_restart = restart::is_possible(words);
+    }
     let mut reloader = Reloader::new(settings, started)?;
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
     let mut stops = Signals::new([SIGINT, SIGTERM])?;

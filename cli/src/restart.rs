@@ -1,9 +1,23 @@
 //! Starts the server again in the same process, so that a service manager notices nothing.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Command;
 use std::{env, io};
+
+use crate::settings::is_pipe;
+
+/// False if a flag or variable names a pipe, such as `<(command)`. It would be empty at the next start.
+pub(crate) fn is_possible(words: &[OsString]) -> bool {
+    let variables = env::vars_os().filter(|(name, _)| name.as_bytes().starts_with(b"FULMAR_"));
+    let mut words = (words.iter().cloned()).chain(variables.map(|(_, value)| value));
+    !words.any(|word| {
+        let mut parts = word.as_bytes().splitn(2, |&byte| byte == b'=');
+        parts.any(|part| is_pipe(Path::new(OsStr::from_bytes(part))))
+    })
+}
 
 /// Runs the command line `words` with another number of shards. Returns only if that fails.
 pub(crate) fn with_shards(words: &[OsString], shards: u16) -> io::Error {

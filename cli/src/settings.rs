@@ -36,6 +36,7 @@ pub(crate) use error::SettingsError;
 use password::Secret;
 use permissions::Permissions;
 pub(crate) use reload::Reloader;
+pub(crate) use resolve::is_pipe;
 #[cfg(test)]
 pub(crate) use {parameters::config_set_name, reload::is_reloaded};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::FileTypeExt;
-use std::path::{PathBuf, absolute};
+use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
 
 use fulmar_server::machine::{Granted, parse_cpus};
@@ -245,14 +245,10 @@ impl Settings {
     /// # Errors
     /// What they provide is invalid.
     pub(crate) fn read_pipes(&mut self) -> Result<(), SettingsError> {
-        let is_pipe = |path: &Option<PathBuf>| {
-            let metadata = path.as_ref().and_then(|path| path.metadata().ok());
-            metadata.is_some_and(|one| one.file_type().is_fifo())
-        };
-        if is_pipe(&self.config) {
+        if self.config.as_deref().is_some_and(is_pipe) {
             *self = self.with_file()?;
         }
-        if is_pipe(&self.requirepass_file) {
+        if self.requirepass_file.as_deref().is_some_and(is_pipe) {
             self.requirepass = self.password_text()?.map(Secret);
             self.requirepass_file = None;
         }
@@ -361,4 +357,8 @@ impl Settings {
         }
         Ok(limit.0)
     }
+}
+
+pub(crate) fn is_pipe(path: &Path) -> bool {
+    path.metadata().is_ok_and(|one| one.file_type().is_fifo())
 }

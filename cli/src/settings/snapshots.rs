@@ -24,7 +24,7 @@ impl Settings {
             Duration::from_secs(count.into())
         });
         Ok((!directory.as_os_str().is_empty()).then(|| SnapshotConfig {
-            may_restart: true,
+            may_restart: false,
             // Backup scripts ask for it by CONFIG GET, from another working directory.
             directory: std::path::absolute(directory).unwrap_or_else(|_| directory.clone()),
             every: (every > 0).then(|| seconds(every)),

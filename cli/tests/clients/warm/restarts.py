@@ -13,6 +13,7 @@ from cluster import Cluster
 from harness import free_port, require, wait_until
 from keeping.data import frames, loaded, send_all
 from keeping.nodes import start_with_snapshots
+from resp import Connection
 
 ONCE = {"shards": (1,), "only": "fulmar"}
 COUNT, SIZE = 12_000, 3_000
@@ -64,6 +65,12 @@ def more_shards_lose_no_protected_key(context):
             with loaded(server.port) as link:
                 require(link.ok("DBSIZE") == count < 20_000, server.log_tail())
                 require(b"\nshards:%d\r" % shards in link.ok("INFO"), f"it has not {shards} shards")
+    # To start again with fewer shards, it would have to read the pipe twice.
+    piping = ["bash", "-c", 'exec "$@" --requirepass-file <(echo sesame)', "bash"]
+    with context.serve(**flags | {"shards": 8}, wrapper=piping) as server:
+        wait_until(lambda: " of the snapshot's " in server.output("stderr"), 60, "it has loaded")
+        with Connection(server.port) as link:
+            link.ok("AUTH", "sesame")
 
 
 @check(timeout=90, **ONCE)
