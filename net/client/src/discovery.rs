@@ -7,10 +7,13 @@
 //! have the addresses now. A map from a node without a quorum is also used only then, because that node is
 //! cut off from the others, or serves a branch.
 //!
+//! After a change to another cluster, and for a server without one, only the seeds tell whether it is the right one.
+//!
 //! A single task makes the refreshes: on request, after a connection has ended, or after an interval. The
 //! pause between them grows while nothing changes. In between, it regularly asks a node whether the map is
 //! outdated, because a node that is cut off only from the other nodes still answers normally.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
@@ -46,6 +49,8 @@ pub(crate) struct Discovery {
     nodes: Arc<Nodes>,
     options: Arc<Options>,
     map: RwLock<Arc<Topology>>,
+    /// The map is of another cluster than before, and no seed has answered since.
+    is_in_doubt: AtomicBool,
     wanted: Arc<Notify>,
 }
 
@@ -62,7 +67,7 @@ impl Discovery {
             let found = find(&names, None, &nodes, &options);
             let found = timeout_at(deadline, found).await;
             let reason = match found.unwrap_or(Err(ConnectError::TimedOut)) {
-                Ok(map) => break map,
+                Ok(found) => break found.map,
                 Err(reason) => reason,
             };
             // A seed may just be starting.
@@ -79,6 +84,7 @@ impl Discovery {
             nodes,
             options,
             map,
+            is_in_doubt: AtomicBool::new(false),
             wanted,
         };
         discovery.forget_others();
@@ -104,7 +110,7 @@ impl Discovery {
                 () = sleep(wait) => false,
                 () = self.wait_until_old() => false,
             };
-            let has_changed = self.refresh().await;
+            let has_changed = self.refresh(!is_wanted).await;
             pause = if has_changed {
                 PAUSE_MIN
             } else {
@@ -143,13 +149,23 @@ impl Discovery {
         }
     }
 
-    /// Requests a map; returns whether it was a new one.
-    async fn refresh(&self) -> bool {
+    /// Requests a map; returns whether it was a new one. Only a routine refresh has the time to wait for dead seeds.
+    async fn refresh(&self, is_routine: bool) -> bool {
         let old = self.map();
         let found = find(&self.seeds, Some(&old), &self.nodes, &self.options).await;
-        let changed = found.ok().filter(|new| *new != *old);
-        let has_changed = changed.is_some();
-        if let Some(new) = changed {
+        if let Ok(Found { map, .. }) = found {
+            (self.is_in_doubt).fetch_or(!map.is_of_cluster_of(&old), Ordering::Relaxed);
+            self.set_map(map);
+        }
+        if is_routine && let Some(map) = self.other_map_of_seeds().await {
+            self.set_map(map);
+        }
+        self.forget_others();
+        !Arc::ptr_eq(&old, &self.map())
+    }
+
+    fn set_map(&self, new: Topology) {
+        if new != *self.map() {
             *write(&self.map) = Arc::new(new);
             // This comes after the new map is set, so that readers that use the old one can't keep their
             // replies.
@@ -158,8 +174,34 @@ impl Discovery {
                 .iter()
                 .for_each(|cache| cache.clear());
         }
-        self.forget_others();
-        has_changed
+    }
+
+    /// The map that a new client would get, if the current one may be of the wrong servers.
+    async fn other_map_of_seeds(&self) -> Option<Topology> {
+        let map = self.map();
+        let is_in_doubt = match map.is_of_one() {
+            true => self.seeds_lead_elsewhere(&map).await,
+            false => self.is_in_doubt.load(Ordering::Relaxed),
+        };
+        is_in_doubt.then_some(())?;
+        let found = find(&self.seeds, None, &self.nodes, &self.options).await;
+        let found = found.ok().filter(|found| found.has_quorum)?;
+        self.is_in_doubt.store(false, Ordering::Relaxed);
+        (map.is_of_one() || !found.map.is_of_cluster_of(&map)).then_some(found.map)
+    }
+
+    /// Whether all seeds resolve, and none to an address in the map.
+    async fn seeds_lead_elsewhere(&self, map: &Topology) -> bool {
+        for seed in &self.seeds {
+            let Ok(Ok(addresses)) = timeout(self.options.connect_timeout, seed.resolve()).await
+            else {
+                return false;
+            };
+            if map.has(seed.text()) || addresses.iter().any(|one| map.has(&one.to_string())) {
+                return false;
+            }
+        }
+        true
     }
 
     /// Closes the connections to nodes that have left, and to seeds that were asked by another address.
@@ -171,12 +213,7 @@ impl Discovery {
 
 /// Returns the first map that is of the same cluster and not older. Otherwise the best one: of the same
 /// cluster, with a quorum, and the newest. If there is none, returns the reason of one of the nodes.
-async fn find(
-    seeds: &[Name],
-    old: Option<&Topology>,
-    nodes: &Nodes,
-    options: &Options,
-) -> std::result::Result<Topology, ConnectError> {
+async fn find(seeds: &[Name], old: Option<&Topology>, nodes: &Nodes, options: &Options) -> Answer {
     let longest = options.connect_timeout + options.reply_timeout;
     let mut known: Vec<String> = Vec::new();
     known.extend(
@@ -201,7 +238,7 @@ async fn find(
             biased;
             Some(answer) = asked.next() => {
                 match answer {
-                    Ok(Ok(found)) if Found::rank(&found, old) >= newest => return Ok(found.map),
+                    Ok(Ok(found)) if Found::rank(&found, old) >= newest => return Ok(found),
                     Ok(answer) => best = better(best, answer, old),
                     Err(_) => {}
                 }
@@ -233,7 +270,7 @@ async fn find(
                 asked_count += 1;
                 next_at = Instant::now() + HEAD_START;
             }
-            else => return best.map(|found| found.map),
+            else => return best,
         }
     }
 }
@@ -316,14 +353,30 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use super::find;
-    use crate::fake::{Action, Map};
+    use super::{Discovery, find};
+    use crate::fake::{Action, FakeServer, Map};
     use crate::name::Name;
     use crate::nodes::Nodes;
     use crate::options::Options;
     use crate::topology::Topology;
 
     const MINUTE: Duration = Duration::from_mins(1);
+
+    #[tokio::test]
+    async fn a_single_server_is_left_only_when_no_seed_leads_to_it() {
+        let serve = || FakeServer::start(|_| Action::reply("-ERR no cluster\r\n"));
+        let (seed, other_seed, former) = (serve().await, serve().await, serve().await);
+        let options = Arc::new(Options::default());
+        let nodes = Arc::new(Nodes::new(Arc::clone(&options)));
+        let seeds = vec![seed.address.clone(), other_seed.address.clone()];
+        let discovery = Discovery::start(seeds, nodes, options).await.unwrap();
+        for _ in 0..20 {
+            assert!(!discovery.refresh(true).await);
+        }
+        discovery.set_map(Topology::of_one(&former.address));
+        discovery.refresh(true).await;
+        assert!(!discovery.map().has(&former.address));
+    }
 
     #[tokio::test]
     async fn known_nodes_and_other_seeds_do_not_wait_for_a_slow_name() {
@@ -341,7 +394,7 @@ mod tests {
         for (seeds, old) in [(&seeds[..1], Some(&old)), (&seeds, None)] {
             let found = find(seeds, old, &nodes, &options);
             let found = tokio::time::timeout(MINUTE / 6, found).await;
-            assert_eq!(found.expect("in time").expect("it answers").epoch(), 1);
+            assert_eq!(found.expect("in time").expect("it answers").map.epoch(), 1);
         }
     }
 }

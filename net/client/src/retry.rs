@@ -81,6 +81,9 @@ pub(crate) struct Attempts {
     write_id: Option<WriteId>,
     /// Set while the receipt of that attempt is asked for: why it has no reply, its node and its connection.
     unanswered: Option<(Error, Box<str>, Fence)>,
+    /// The node that has cancelled an attempt at another one, if this write is not safe to repeat. It may be cut off from
+    /// a primary that has executed that attempt, so the write is repeated nowhere else.
+    cancelled_at: Option<Arc<str>>,
     /// Why the last attempt failed.
     last: Option<Error>,
 }
@@ -99,6 +102,7 @@ impl Attempts {
             last: None,
             write_id: None,
             unanswered: None,
+            cancelled_at: None,
         }
     }
 
@@ -112,6 +116,11 @@ impl Attempts {
     pub(crate) fn must_wait_for(&self, address: &str, has_map: bool) -> bool {
         let mut open = self.lost.iter().filter(|(_, fence)| !fence.is_set());
         open.any(|(asked, _)| !has_map || **asked == *address)
+    }
+
+    /// The only node at which the next attempt may be made.
+    pub(crate) fn only_node(&self) -> Option<Arc<str>> {
+        self.cancelled_at.clone().filter(|_| !self.is_inquiring())
     }
 
     pub(crate) fn is_inquiring(&self) -> bool {
@@ -168,6 +177,9 @@ impl Attempts {
                     .as_ref()
                     .is_some_and(|id| id.is_younger_than(known_ms)) =>
             {
+                if self.kind == Kind::Write && *unanswered.1 != *asked {
+                    self.cancelled_at.get_or_insert_with(|| asked.into());
+                }
                 return Decision::Redirect(asked.into());
             }
             // It may have been executed, and can be repeated.
@@ -209,12 +221,11 @@ impl Attempts {
         match outcome {
             Outcome::Answered(Value::Error(error)) => {
                 if let Some(address) = error.moved_to(asked) {
-                    return self.redirect(
-                        address,
-                        asked,
-                        Error::new(ErrorKind::Server(error)),
-                        options,
-                    );
+                    let error = Error::new(ErrorKind::Server(error));
+                    return match self.cancelled_at {
+                        Some(_) => self.fail(error),
+                        None => self.redirect(address, asked, error, options),
+                    };
                 }
                 let is_unknown = error.is_outcome_unknown();
                 let is_from_script = self.is_script && !error.precedes_script();
@@ -320,6 +331,7 @@ mod tests {
     use crate::error::{ConnectError, Disconnect, Error, ErrorKind};
     use crate::options::Options;
     use crate::value::{ServerError, Value};
+    use crate::write_id::Slots;
 
     fn error(text: &'static str) -> Outcome {
         Outcome::Answered(Value::Error(ServerError::new(Bytes::from_static(
@@ -435,6 +447,23 @@ mod tests {
         assert!(attempts.must_wait_for("a:1", true));
         assert!(!attempts.must_wait_for("b:1", true));
         assert!(attempts.must_wait_for("b:1", false));
+    }
+
+    #[test]
+    fn a_write_that_another_node_has_cancelled_is_repeated_only_there() {
+        for (cancelling, after_moved) in [("a:1", "there"), ("b:1", "doubtful")] {
+            let request = Command::write("INCR").key("k").into_request();
+            let (mut attempts, slots) = (Attempts::new(&request), Slots::default());
+            attempts.frames(&request, Some(&slots));
+            assert_eq!(decision(&mut attempts, lost(true)), "retry");
+            let cancelled = Outcome::Answered(Value::Integer(1 << 40));
+            attempts.decide(cancelled, cancelling, &Options::default());
+            assert_eq!(
+                attempts.only_node(),
+                (cancelling != "a:1").then(|| cancelling.into())
+            );
+            assert_eq!(decision(&mut attempts, error("MOVED 1 c:1")), after_moved);
+        }
     }
 
     #[test]

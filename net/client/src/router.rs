@@ -303,7 +303,7 @@ impl Router {
             true => Role::Tracking,
             false => Role::Routed,
         };
-        if let Some(address) = named {
+        if let Some(address) = attempts.only_node().or(named) {
             return to(address, at_owner);
         }
         let is_new_read = request.may_be_old() && attempts.is_first() && !is_kept;

@@ -109,6 +109,11 @@ impl Topology {
         self.epoch
     }
 
+    /// Whether it is of a single server that has no cluster, or does not tell of it.
+    pub(crate) fn is_of_one(&self) -> bool {
+        self.epoch == 0 && self.cluster.is_none() && self.endpoints.len() == 1
+    }
+
     /// Whether it is of the same cluster, as far as `other` knows its own.
     pub(crate) fn is_of_cluster_of(&self, other: &Self) -> bool {
         other.cluster.is_none() || self.cluster == other.cluster

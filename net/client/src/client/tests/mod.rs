@@ -266,6 +266,24 @@ async fn another_clusters_map_is_taken_only_if_nobody_has_one_of_ours() {
 }
 
 #[tokio::test]
+async fn another_cluster_is_left_when_a_seed_answers_again() {
+    let (reused, ours) = (Map::default(), Map::default());
+    let (left, seed) = (reused.node(ok).await, ours.node(ok).await);
+    for map in [&reused, &ours] {
+        map.set_cluster("00000000000000aa");
+        map.set_halves(1, &left.address, &seed.address);
+    }
+    let often = Duration::from_millis(10);
+    let client = connect(&seed, options().refresh_interval(often)).await;
+    ours.set(1, &[]);
+    reused.set_cluster("00000000000000bb");
+    reused.set_all(9, &left.address);
+    until(|| client.nodes() == std::slice::from_ref(&left.address)).await;
+    ours.set_all(2, &seed.address);
+    until(|| client.nodes() == std::slice::from_ref(&seed.address)).await;
+}
+
+#[tokio::test]
 async fn connections_to_seeds_that_are_no_nodes_are_closed() {
     let map = Map::default();
     let (seed, node) = (map.node(ok).await, map.node(ok).await);
