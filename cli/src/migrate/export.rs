@@ -1,10 +1,10 @@
 //! `fulmar export`.
 
 use std::collections::BTreeSet;
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -199,7 +199,10 @@ impl Export {
             .open(aside)?;
         self.write(&file, progress)?;
         file.sync_all()?;
-        Ok(fs::rename(aside, path)?)
+        fs::rename(aside, path)?;
+        // Not every directory can be read and synced.
+        let _ = File::open(absolute(path)?.with_file_name("")).and_then(|folder| folder.sync_all());
+        Ok(())
     }
 
     fn write(&self, out: impl Write, progress: &Progress) -> Done {

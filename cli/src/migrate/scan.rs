@@ -142,13 +142,19 @@ pub(super) fn list(
     let mut has_changed = |server: &mut Pipeline| -> Done<bool> {
         Ok(std::mem::replace(&mut epoch, epoch_of(server)?) != epoch)
     };
-    for _ in 0..SCANS_MAX {
+    for scan in 0..SCANS_MAX {
         list_once(server, progress, &mut take)?;
         if !has_changed(server)? {
             if before
                 .is_some_and(|before| Losses::read(&mut server.node).lacks_ranges_since(&before))
             {
                 progress.leave_out_unnamed("the keys of ranges whose nodes have failed".to_owned());
+            }
+            if let Some(info) = info_of_restricted_user(server)?
+                && (scan > 0 || info_field(&info, "cluster_provisional") == Some("1"))
+            {
+                let what = "the keys of any nodes that have failed meanwhile; to rule that out, the user needs INFO";
+                progress.leave_out_unnamed(what.to_owned());
             }
             return Ok(());
         }
@@ -183,8 +189,20 @@ fn copies_to_fill(server: &mut Pipeline) -> Done<u64> {
 }
 
 fn epoch_of(server: &mut Pipeline) -> Done<Option<String>> {
-    let info = server.info("cluster")?;
-    Ok(info_field(&info, "cluster_epoch").map(str::to_owned))
+    let (info, name) = match info_of_restricted_user(server)? {
+        Some(info) => (info, "cluster_current_epoch"),
+        None => (server.info("cluster")?, "cluster_epoch"),
+    };
+    Ok(info_field(&info, name).map(str::to_owned))
+}
+
+/// The reply to CLUSTER INFO, if INFO is refused. That is in `@dangerous`, which many users lack.
+fn info_of_restricted_user(server: &mut Pipeline) -> Done<Option<String>> {
+    if !server.info("server")?.is_empty() {
+        return Ok(None);
+    }
+    let reply = server.call(&[b"CLUSTER", b"INFO"], is_passing_or_unknown)?;
+    Ok(String::from_redis_value(reply).ok())
 }
 
 fn list_once(

@@ -34,11 +34,14 @@ def a_drain_and_a_kill(context):
         first, second, third, _ = cluster.nodes
         with third.connect() as link:
             send_all(link, (("SET", number, os.urandom(100)) for number in range(10_000)))
-        export = Server.spawn([context.server, "export", f"{cluster.directory}/dump.rdb", "--rate", "200KiB",
-                               "--node", f"{third.host}:{third.port}"])
-        wait_until(lambda: "keys" in export.output("stderr"), 15, "it has begun")
+            link.ok("ACL", "SETUSER", "backup", "on", ">word", "~*", "+@all", "-info")
+        exports = [Server.spawn([context.server, "export", f"{cluster.directory}/{len(login)}.rdb", "--rate", "200KiB",
+                                 "--node", f"redis://{login}{third.host}:{third.port}"]) for login in ("", "backup:word@")]
+        wait_until(lambda: all("keys" in export.output("stderr") for export in exports), 15, "they have begun")
         first.terminate()
-        require(export.wait(60) == 0 and "exported 10000 keys" in export.output("stdout"), export.log_tail())
+        # Without INFO, it can't tell a drain from a loss.
+        for exit_code, export in enumerate(exports):
+            require(export.wait(60) == exit_code and "exported 10000 keys" in export.output("stdout"), export.log_tail())
         followers = started(context, source.port, third.port)
         second.kill()
         require_end(followers, 1, "has failed meanwhile")
