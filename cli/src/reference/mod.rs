@@ -14,7 +14,7 @@ fn settings() {
     let mut text = String::from(
         "# Settings\n\n\
         Each setting of `fulmar serve` can be given as a flag, an environment variable or a key in the TOML file, in this order of precedence.\n\
-        The last column says how to change the setting on a [running server](../tasks/configure.md#change-a-running-server). If that column is empty, a change needs a restart.\n\n\
+        The last column says how to change the setting on a [running server](../tasks/configure.md#change-a-running-server). If that column is empty, a change needs a restart. Two settings count only when a cluster is founded: `--replicas` can't be changed later, and `--layout` is changed with `fulmar cluster layout`.\n\n\
         A `SIZE` is a number of bytes, with an optional unit: `KiB`, `MiB`, `GiB`, `K`, `M` and `G` are binary, `KB`, `MB` and `GB` decimal.\n\
         `CONFIG SET` has Redis's units instead, in which `mb` is binary and `m` decimal.\n",
     );
