@@ -83,6 +83,7 @@ impl Cache {
     }
 
     fn evacuate_among(&mut self, candidates: Candidates, taker: Taker) -> bool {
+        self.sort_ahead_of_stubs(candidates);
         donor::by_preference(self, candidates).any(|donor| {
             (donor.has_spare || !self.awaits_unpinning(donor.list.bin()))
                 && self.start_evacuation(donor, taker)

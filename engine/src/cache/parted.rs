@@ -8,10 +8,11 @@
 
 use crate::ShareId;
 use crate::cache::Cache;
+use crate::cache::donor::Candidates;
 use crate::eviction::Eviction;
 use crate::ghost::Ghost;
 use crate::item::Meta;
-use crate::limits::{COMPARED_ITEMS_MAX, PASSED_OVER_MAX};
+use crate::limits::{ADVANCE_WORK_MAX, COMPARED_ITEMS_MAX, PASSED_OVER_MAX};
 use crate::order::{ListId, ListKind, Queues};
 use crate::shadows::Comparison;
 use crate::slab::{Bin, Handle};
@@ -115,6 +116,33 @@ impl Cache {
 
     /// Sorts up to `items_max` items into their lists after a policy change; true if more are left.
     pub(super) fn sort(&mut self, items_max: usize) -> bool {
+        if self.sort_items(items_max) {
+            return true;
+        }
+        if self.unsorted.take().is_some() {
+            for share in self.lists.shares() {
+                self.lists
+                    .set_queues(share, self.policies[share.index()].queues());
+            }
+            self.fit_tables();
+        }
+        false
+    }
+
+    /// Evictions can outrun `advance` and use up the sorted values. This sorts more of them, or the next page would be one of stubs.
+    pub(super) fn sort_ahead_of_stubs(&mut self, candidates: Candidates) {
+        let has_values = |lists: &Vec<(ListId, usize)>| {
+            (lists.last()).is_some_and(|(list, _)| !list.bin().has_stubs())
+        };
+        while self.unsorted.as_ref().is_some_and(has_values)
+            && self.spared_donor(candidates).is_some()
+        {
+            self.sort_items(ADVANCE_WORK_MAX);
+        }
+    }
+
+    /// True if more are left.
+    fn sort_items(&mut self, items_max: usize) -> bool {
         let mut items_left = items_max;
         while let Some((list, left)) = self.unsorted.as_mut().and_then(|lists| lists.last_mut()) {
             if items_left == 0 {
@@ -128,13 +156,6 @@ impl Cache {
                 }
                 None => _ = self.unsorted.as_mut().and_then(Vec::pop),
             }
-        }
-        if self.unsorted.take().is_some() {
-            for share in self.lists.shares() {
-                self.lists
-                    .set_queues(share, self.policies[share.index()].queues());
-            }
-            self.fit_tables();
         }
         false
     }

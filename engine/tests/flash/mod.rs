@@ -176,3 +176,23 @@ fn stubs_stay_while_leases_pin_the_other_pages() {
         (4_000, false)
     );
 }
+
+#[test]
+fn stubs_stay_while_the_values_await_sorting() {
+    for count in (4_000..4_800).step_by(100) {
+        let mut rig = Rig::new(8 << 20, 64 << 20, Eviction::Lru);
+        fill(&mut rig, 0..count, |_| 4_000, LATER);
+        rig.cache.set_eviction(Eviction::Never);
+        while rig.cache.advance(NOW, 128) {}
+        rig.cache.set_eviction(Eviction::Lru);
+        rig.cache.advance(NOW, 128);
+        for _ in 0..20 {
+            rig.cache.empty_page();
+            rig.cache.give_up(usize::MAX);
+            rig.write();
+            rig.cache.trim_flash();
+        }
+        rig.cache.check_integrity();
+        assert_eq!(rig.cache.len(), count, "{:?}", rig.cache.flash_stats());
+    }
+}

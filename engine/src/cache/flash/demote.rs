@@ -165,7 +165,8 @@ impl Cache {
             return self.slab.allocate(bin);
         }
         self.slab.allocate(bin).or_else(|| {
-            (self.can_restore_reserve() || self.grow_limit(self.last_need_of(bin.share)))
+            let gets_page_back = self.evacuation.is_some() || self.can_restore_reserve();
+            (gets_page_back || self.grow_limit(self.last_need_of(bin.share)))
                 .then(|| self.slab.allocate_beyond(bin))?
         })
     }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::Reclaim;
-use crate::cache::{Cache, donor, s3_fifo};
+use crate::cache::donor::{self, Candidates};
+use crate::cache::{Cache, s3_fifo};
 use crate::flash::Quota;
 use crate::item::Meta;
 use crate::order::{ListId, ListKind, Moment, Queues};
@@ -30,16 +31,17 @@ impl Cache {
 
     /// Whether the next page to be emptied would cost stubs that should stay.
     pub(in crate::cache) fn are_stubs_next(&self) -> bool {
-        self.flash_stats().items > 0
+        self.flash.is_some()
             && self.evacuation.is_none()
-            && donor::by_preference(self, self.candidates(None))
-                .next()
-                .is_some_and(|donor| {
-                    let bin = donor.list.bin();
-                    !donor.has_spare
-                        && self.slab.spares_stubs_of(bin)
-                        && !self.awaits_unpinning(bin)
-                })
+            && (self.spared_donor(self.candidates(None)))
+                .is_some_and(|bin| !self.awaits_unpinning(bin))
+    }
+
+    /// The bin that would give up the next page, if that costs stubs that should stay.
+    pub(in crate::cache) fn spared_donor(&self, candidates: Candidates) -> Option<Bin> {
+        (self.flash_stats().items > 0).then_some(())?;
+        let donor = donor::by_preference(self, candidates).next()?;
+        Some(donor.list.bin()).filter(|&bin| !donor.has_spare && self.slab.spares_stubs_of(bin))
     }
 
     /// Whether a share's next page may be one with the keys of values on flash.
