@@ -182,6 +182,9 @@ fn check_age(
     let is_last_state = summary.occasion != Occasion::Running
         && !may_be_marked(&config.used_file(), id, host)
         && write_mark(&config.used_file(), !id, host);
+    if is_last_state {
+        return Ok(false);
+    }
     let age_ms = age_ms(current_unix_ms, host);
     let age_max = config.age_max_for(summary.saving_ms());
     let (seconds, seconds_max) = (age_ms / 1_000, age_max.as_secs());
@@ -191,9 +194,7 @@ fn check_age(
             "the snapshot is dated {seconds} s in the future, which counts as its age; check the clock"
         );
     }
-    if is_last_state {
-        Ok(false)
-    } else if !is_old
+    if !is_old
         || config.has_default_age
             && policies.iter().any(|policy| !policy.may_lose(false))
             && !Bug::DropsProtectedKeys.is_on()
