@@ -18,6 +18,9 @@ use crate::shadows::Comparison;
 use crate::slab::{Bin, Handle};
 use crate::time::Time;
 
+/// One search for a page sorts at most as much as so many calls of `advance`.
+const STEPS_AHEAD_MAX: usize = 64;
+
 impl Cache {
     /// The policy by which it evicts now, where a share has none of its own; never `Auto`.
     pub fn eviction(&self) -> Eviction {
@@ -131,12 +134,14 @@ impl Cache {
 
     /// Evictions can outrun `advance` and use up the sorted values. This sorts more of them, or the next page would be one of stubs.
     pub(super) fn sort_ahead_of_stubs(&mut self, candidates: Candidates) {
-        let has_values = |lists: &Vec<(ListId, usize)>| {
-            (lists.last()).is_some_and(|(list, _)| !list.bin().has_stubs())
+        let may_give = |(list, _): &(ListId, usize)| {
+            !list.bin().has_stubs() && candidates.evicting.contains(list.bin().share)
         };
-        while self.unsorted.as_ref().is_some_and(has_values)
-            && self.spared_donor(candidates).is_some()
-        {
+        for _ in 0..STEPS_AHEAD_MAX {
+            let has_values = (self.unsorted.as_ref()).is_some_and(|all| all.iter().any(may_give));
+            if !has_values || self.spared_donor(candidates).is_none() {
+                return;
+            }
             self.sort_items(ADVANCE_WORK_MAX);
         }
     }
