@@ -28,7 +28,7 @@ impl Copies {
             .sum()
     }
 
-    fn of(&self, original: &Dictionary) -> Option<Arc<Dictionary>> {
+    fn of(&self, original: &Dictionary, is_needed: bool) -> Option<Arc<Dictionary>> {
         let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|one| one.strong_count() > 0);
         let known = all
@@ -36,8 +36,8 @@ impl Copies {
             .filter_map(Weak::upgrade)
             .find(|one| **one == *original);
         known.or_else(|| {
-            let copy =
-                Arc::new((all.len() < self.count_max).then(|| Dictionary::new(original.bytes()))??);
+            (is_needed || all.len() < self.count_max).then_some(())?;
+            let copy = Arc::new(Dictionary::new(original.bytes())?);
             all.push(Arc::downgrade(&copy));
             Some(copy)
         })
@@ -57,14 +57,19 @@ struct Entry {
 }
 
 impl Dictionaries {
-    /// `None` if there are too many.
-    pub(super) fn number_of(&mut self, original: &Arc<Dictionary>, copies: &Copies) -> Option<u8> {
+    /// `None` if there are too many. One that `is_needed` by an existing record may exceed the limit, which depends on the memory.
+    pub(super) fn number_of(
+        &mut self,
+        original: &Arc<Dictionary>,
+        is_needed: bool,
+        copies: &Copies,
+    ) -> Option<u8> {
         if let Some(known) = self.0.iter().find(|one| {
             one.original.as_ptr() == Arc::as_ptr(original) || Arc::ptr_eq(&one.copy, original)
         }) {
             return Some(known.number);
         }
-        let copy = copies.of(original)?;
+        let copy = copies.of(original, is_needed)?;
         let number = (1..=u8::MAX).find(|&number| self.get(number).is_none())?;
         self.0.push(Entry {
             number,

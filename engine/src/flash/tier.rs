@@ -98,7 +98,7 @@ impl Tier {
         let as_it_is = value.compressed().and_then(
             |Compressed {
                  dictionary, block, ..
-             }| Some((self.number_of(&dictionary)?, block)),
+             }| Some((self.number_of(&dictionary, false)?, block)),
         );
         let (dictionary, block) = as_it_is
             .or_else(|| Some((0, self.compress(key, value)?.into())))
@@ -153,9 +153,9 @@ impl Tier {
         block
     }
 
-    fn number_of(&mut self, dictionary: &Arc<Dictionary>) -> Option<u8> {
+    fn number_of(&mut self, dictionary: &Arc<Dictionary>, is_needed: bool) -> Option<u8> {
         self.dictionaries
-            .number_of(dictionary, &self.log.dictionaries)
+            .number_of(dictionary, is_needed, &self.log.dictionaries)
     }
 
     /// `None` if the log no longer has that record. The pins keep it until the stub is counted.
@@ -175,7 +175,7 @@ impl Tier {
         let dictionary = location
             .dictionary
             .as_ref()
-            .map_or(Some(0), |one| self.number_of(one))?;
+            .map_or(Some(0), |one| self.number_of(one, true))?;
         let stub = Stub {
             dictionary,
             read_era: 0,

@@ -1,7 +1,9 @@
 //! A file that is written many times over.
 
+use std::sync::Arc;
+
 use fulmar_engine::flash::Location;
-use fulmar_engine::{Attributes, Eviction};
+use fulmar_engine::{Attributes, Dictionary, Eviction};
 
 use super::model::{NOW, Rig, value};
 use super::{LATER, fill, name};
@@ -252,4 +254,16 @@ fn writes_during_a_load_spare_the_records_whose_stubs_are_to_come() {
     }
     assert!(rig.cache.flash_stats().demoted > 1_000);
     assert!(stubs.iter().all(|(_, location)| rig.log.has(location)));
+}
+
+#[test]
+fn a_restart_keeps_strings_of_more_dictionaries_than_it_would_make() {
+    let mut rig = Rig::new(MEMORY, 32 << 20, Eviction::Lru);
+    fill(&mut rig, 0..4_000, |_| 2_000, LATER);
+    let mut stubs = save(&mut rig, 9);
+    for (number, location) in &mut stubs {
+        location.dictionary = Dictionary::new(&name(*number)).map(Arc::new);
+        location.len += 1;
+    }
+    assert_eq!(restart(rig, 32 << 20, &stubs).cache.len(), 9);
 }
