@@ -123,7 +123,7 @@ impl Rig {
         if let Some(fetch) = self.cache.begin_fetch(&key, drop) {
             self.read(&fetch);
         }
-        self.cache.want_value(&key, NOW);
+        self.cache.locate_value(&key, NOW);
         self.cache.use_value(&key);
         Some(self.cache.get(&key, NOW)?.value().to_vec())
     }

@@ -52,6 +52,25 @@ pub enum Fetched {
     TooLong,
 }
 
+/// The strings of one command.
+#[derive(Clone, Copy)]
+pub struct Strings {
+    is_ready: bool,
+    /// Of those that are in memory or being read.
+    own_bytes: usize,
+    missing_bytes: usize,
+}
+
+impl Strings {
+    /// The memory that the command's next step takes at once: for the reads, or for their copies in its reply.
+    pub fn next_step_bytes(self) -> usize {
+        match self.is_ready {
+            true => self.own_bytes,
+            false => self.missing_bytes,
+        }
+    }
+}
+
 /// Keys with their shards, which must be held.
 pub type Stubs<'k> = [(ShardIndex, Key<'k>)];
 
@@ -69,20 +88,22 @@ impl Flash {
         })
     }
 
-    /// Passes the missing reads of one command to `read`: all or none, so that two commands don't wait for each other's memory.
+    /// Decides whether a command may have its strings now: all or none, so that two commands don't wait for each other's memory.
     /// One that `has_begun`, or has most of its strings, does not wait for that of others at all.
-    pub fn fetch(
+    ///
+    /// # Errors
+    /// It may not.
+    pub fn admit(
         &self,
         stubs: &Stubs<'_>,
         has_begun: bool,
         held: &mut dyn Held,
         now: Time,
-        read: &mut dyn FnMut(Arc<Fetch>),
-    ) -> Fetched {
+    ) -> Result<Strings, Fetched> {
         let (mut is_ready, mut own_bytes, mut missing_bytes) = (true, 0, 0);
         for (availability, len) in stubs
             .iter()
-            .filter_map(|(shard, key)| engine(held, *shard).want_value(key, now))
+            .filter_map(|(shard, key)| engine(held, *shard).locate_value(key, now))
         {
             is_ready &= availability == Availability::Ready;
             *if availability == Availability::OnDisk {
@@ -91,19 +112,39 @@ impl Flash {
                 &mut own_bytes
             } += len + FETCH_BYTES;
         }
-        if is_ready {
-            return Fetched::All;
-        } else if own_bytes + missing_bytes > self.budget.limit() / COMMAND_DIVISOR
-            || has_begun && self.fetched_bytes() > self.budget.limit() / 2
+        let is_too_long = own_bytes + missing_bytes > self.budget.limit() / COMMAND_DIVISOR
+            || has_begun && self.fetched_bytes() > self.budget.limit() / 2;
+        if is_too_long && !is_ready {
+            return Err(Fetched::TooLong);
+        } else if !has_begun
+            && own_bytes < missing_bytes
+            && self.fetched_bytes().saturating_sub(own_bytes) > self.fetched_bytes_max()
         {
-            return Fetched::TooLong;
-        } else if missing_bytes == 0
-            || !has_begun
-                && own_bytes < missing_bytes
-                && self.fetched_bytes().saturating_sub(own_bytes) > self.fetched_bytes_max()
-        {
-            return Fetched::Later;
+            // It must not keep the strings that it has, since others may wait for their memory in turn.
+            return Err(Fetched::Later);
         }
+        for (shard, key) in stubs.iter().filter(|_| own_bytes > 0) {
+            engine(held, *shard).keep_value(key);
+        }
+        Ok(Strings {
+            is_ready,
+            own_bytes,
+            missing_bytes,
+        })
+    }
+
+    /// Passes the missing reads of a command that was admitted to `read`.
+    pub fn fetch(
+        &self,
+        stubs: &Stubs<'_>,
+        strings: Strings,
+        held: &mut dyn Held,
+        read: &mut dyn FnMut(Arc<Fetch>),
+    ) -> Fetched {
+        if strings.is_ready {
+            return Fetched::All;
+        }
+        let missing_bytes = strings.missing_bytes;
         let mut room = Charge::new(Account::Flash, &self.budget);
         if missing_bytes >= RESERVED_BYTES_MIN {
             match room
@@ -123,11 +164,13 @@ impl Flash {
         Fetched::Later
     }
 
-    /// The same for keys that a command finds while it runs, and [uses](Self::use_all) them.
+    /// Fetches for keys that a command finds while it runs, and [uses](Self::use_all) them.
     pub fn fetch_late(&self, stubs: &Stubs<'_>, held: &mut dyn Held, now: Time) -> Fetched {
-        let fetched = self.fetch(stubs, true, held, now, &mut |fetch| {
-            self.reads.push((fetch, Reader::Command));
-        });
+        let mut read = |fetch| self.reads.push((fetch, Reader::Command));
+        let fetched = match self.admit(stubs, true, held, now) {
+            Ok(strings) => self.fetch(stubs, strings, held, &mut read),
+            Err(refusal) => refusal,
+        };
         if fetched == Fetched::All {
             Self::use_all(stubs, held);
         }
@@ -183,7 +226,8 @@ impl Flash {
         cache: &mut Cache,
         now: Time,
     ) -> bool {
-        let is_there = cache.want_value(key, now).is_some();
+        let is_there = cache.locate_value(key, now).is_some();
+        cache.keep_value(key);
         if (!is_ahead || self.has_room_ahead())
             && let Some(fetch) = self.begin(cache, key)
         {

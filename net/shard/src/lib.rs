@@ -53,7 +53,7 @@ pub use compression::{Demand, Learner, Lesson};
 pub use databases::Databases;
 pub use delayed_flush::DelayedFlush;
 pub use digests::{Digests, parse_ranges};
-pub use flash::{Fetched, Flash, Reader, Stubs};
+pub use flash::{Fetched, Flash, Reader, Strings, Stubs};
 pub use fulmar_cluster::Bug;
 pub use fulmar_cluster::ShardIndex;
 pub use fulmar_engine::{

@@ -199,7 +199,7 @@ impl Replica {
             Effect::Whole | Effect::Edited(..) => {
                 // A string that was fetched stays until it is sent, so that it goes with the rest of its transaction.
                 if cache.has_stub(key) && self.replication.followers().next().is_some() {
-                    cache.want_value(key, now.time);
+                    cache.keep_value(key);
                 }
                 self.command_bytes += cache
                     .peek_any(key, now.time)

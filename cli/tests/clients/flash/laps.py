@@ -80,7 +80,7 @@ def each_part_of_a_value_waits_for_the_disk(context):
         for number in range(4):
             flood(link, f"page:{number}", range(1_600))
             send_all(link, [("SET", number, value(number, 6 << 20)), ("DEL", number)])
-        require(link.ok("DBSIZE") == 6_400, f"{link.ok('DBSIZE')} keys are left")
+        require(link.ok("DBSIZE") == 6_400, f"{link.ok('DBSIZE')} keys are left: {link.ok('INFO', 'flash')}")
 
 
 @check(timeout=60, shards=(4,), dispatch=("borrow",), only="fulmar")
@@ -220,6 +220,16 @@ def large_transactions_and_msets_lose_nothing(context):
             pairs = [(f"{lap}:{number}", NOISE[:3_000]) for number in range(6_000)]
             send_all(link, [("MULTI",), *(("SET", *pair) for pair in pairs), ("EXEC",)] if lap % 2 else [("MSET", *(word for pair in pairs for word in pair))])
             require(link.ok("DBSIZE") == 6_000 * (lap + 1), f"lap {lap}: {link.ok('DBSIZE')} keys are left")
+
+
+@check(timeout=120, **ONCE)
+def a_large_read_evicts_no_values(context):
+    """Its strings take over twice as much as the buffers for the disk, and its reply as much again."""
+    with flash_flags(max_memory="256MiB", flash_size="2GiB") as flags, context.serve(**flags) as server, Connection(server.port, 60) as link:
+        send_all(link, (("SET", number, value(number, 200_000)) for number in range(2_000)))
+        for _ in range(2):
+            require(link.ok("MGET", *range(310)) == [value(number, 200_000) for number in range(310)], "wrong values")
+            require(link.ok("DBSIZE") == 2_000, f"{link.ok('DBSIZE')} keys are left")
 
 
 @check(timeout=120, **ONCE)

@@ -27,7 +27,7 @@ impl Cache {
     }
 
     /// Where the string of a key's stub is, and its length. `None` if there is no stub, or the string is lost and the key evicted.
-    pub fn want_value(&mut self, key: &Key<'_>, now: Time) -> Option<(Availability, usize)> {
+    pub fn locate_value(&mut self, key: &Key<'_>, now: Time) -> Option<(Availability, usize)> {
         self.find_any(key, now)?;
         let ((handle, stub), tier) = (self.find_stub(key)?, self.flash.as_mut()?);
         let Some(availability) = tier.availability(stub) else {
@@ -35,8 +35,14 @@ impl Cache {
             self.discard(handle);
             return None;
         };
-        tier.fetches.note_wanted(stub.position);
         Some((availability, stub.len))
+    }
+
+    /// A key's fetched string stays for another second.
+    pub fn keep_value(&mut self, key: &Key<'_>) {
+        if let Some(((_, stub), tier)) = self.find_stub(key).zip(self.flash.as_mut()) {
+            tier.fetches.note_wanted(stub.position);
+        }
     }
 
     /// The read that the caller must do and end, if a key's string is only on the disk. What `charge` makes of its length lasts as long as its memory.

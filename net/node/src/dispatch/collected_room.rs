@@ -1,10 +1,11 @@
 //! A large command or transaction can't wait once it has begun. So it first collects its memory, at the pace of many small writes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use fulmar_commands::table::Scope;
 use fulmar_engine::{Key, Lag, ShareSet, Time};
-use fulmar_shard::{Account, Budget, Charge, Now, ShardMask};
+use fulmar_shard::{Account, Budget, Charge, Now, ShardMask, Stubs};
 
 use super::Dispatcher;
 use super::halt::{Attempt, Event};
@@ -20,7 +21,7 @@ const LIMIT_DIVISOR: usize = 4;
 /// It goes on without its room after collecting nothing for this long. Other long commands may have the disk for seconds.
 const STALLED_MS_MAX: u64 = 5_000;
 
-/// The large writes of one core, by the hash of their first key and their length.
+/// The large commands of one core, by the hash of their first key and their length or number of keys.
 #[derive(Default)]
 pub(super) struct CollectedRooms(BTreeMap<(u64, usize), Room>);
 
@@ -33,6 +34,15 @@ struct Room {
 }
 
 impl Room {
+    fn new(wanted_bytes: usize, budget: &Arc<Budget>, now: Time) -> Self {
+        Self {
+            charge: Charge::new(Account::Commands, budget),
+            wanted_bytes,
+            grown_at: now,
+            asked_at: now,
+        }
+    }
+
     /// Takes one turn's steps. True if it has collected memory, which others would take if the write waited any longer.
     fn grow(
         &mut self,
@@ -89,16 +99,10 @@ impl Dispatcher<'_> {
     ) -> Attempt<bool> {
         let (budget, now) = (&self.process.budget, self.now());
         let name = (key.hash(), commands.iter().map(bytes_of).sum());
-        let mut room = self
-            .collected_rooms
-            .0
-            .remove(&name)
-            .unwrap_or_else(|| Room {
-                charge: Charge::new(Account::Commands, budget),
-                wanted_bytes: self.growth_by(commands, edited_bytes, key, tokens),
-                grown_at: now.time,
-                asked_at: now.time,
-            });
+        let mut room = self.collected_rooms.0.remove(&name).unwrap_or_else(|| {
+            let bytes = self.growth_by(commands, edited_bytes, key, tokens);
+            Room::new(bytes, budget, now.time)
+        });
         let result = room.grow(budget, (key, shards), tokens, now);
         if result.is_ok() {
             room.wanted_bytes = 0;
@@ -107,6 +111,38 @@ impl Dispatcher<'_> {
         room.asked_at = now.time;
         self.collected_rooms.0.insert(name, room);
         result
+    }
+
+    /// Waits until so much memory can be had for these strings from flash.
+    pub(super) fn collect_room_for_reads(
+        &mut self,
+        (commands, bytes): (&[Command<'_>], usize),
+        stubs: &Stubs<'_>,
+        tokens: &mut Tokens<'_>,
+    ) -> Attempt {
+        let (budget, now) = (&self.process.budget, self.now());
+        // No room is made for what replies may borrow.
+        let bytes =
+            (bytes.min(budget.limit() / LIMIT_DIVISOR)).saturating_sub(budget.loan_bytes_max());
+        let Some((shard, key)) = stubs.first().filter(|_| bytes > 0) else {
+            return Ok(());
+        };
+        // The room is named by the keys, since the stubs change while it grows.
+        let keys = || commands.iter().flat_map(|(spec, args)| spec.keys_in(args));
+        let first = keys().next().map(|name| self.placement.place(name).1);
+        let name = (first.map_or(0, |key| key.hash()), keys().count());
+        let room = self.collected_rooms.0.remove(&name);
+        // The rooms of all cores together get at most half of the memory.
+        if budget.bytes_of(Account::Commands) > budget.limit() / 2 {
+            return Ok(());
+        }
+        let mut room = room.unwrap_or_else(|| Room::new(bytes, budget, now.time));
+        (room.wanted_bytes, room.asked_at) = (bytes, now.time);
+        let result = room.grow(budget, (key, &(*shard).into()), tokens, now);
+        if result.is_err() {
+            self.collected_rooms.0.insert(name, room);
+        }
+        result.map(drop)
     }
 
     /// About how much more memory the node will use. A script asks for the room of its writes by itself.

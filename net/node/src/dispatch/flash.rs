@@ -88,7 +88,7 @@ impl<'n> Dispatcher<'n> {
         tokens.shard(shard).trim_flash();
         let only = [(shard, *key)];
         if needs_strings(spec, args, self.process) && is_stub(&only[0], tokens) {
-            self.fetch(&only, tokens)?;
+            self.fetch(&[(spec, args)], &only, tokens)?;
             Flash::use_all(&only, tokens);
         }
         Ok(())
@@ -113,11 +113,14 @@ impl<'n> Dispatcher<'n> {
             .extend(keys.filter(|key| is_stub(key, tokens)));
         }
         remove_repeats(&mut stubs);
+        let all = || {
+            let mut all = [&stubs[..], &of_scripts].concat();
+            remove_repeats(&mut all);
+            all
+        };
         // A script can also fetch its strings one by one.
-        if of_scripts.is_empty()
-            || self.try_fetch(&[&stubs[..], &of_scripts].concat(), tokens)? == Fetched::TooLong
-        {
-            self.fetch(&stubs, tokens)?;
+        if of_scripts.is_empty() || self.try_fetch(commands, &all(), tokens)? == Fetched::TooLong {
+            self.fetch(commands, &stubs, tokens)?;
         }
         Flash::release(&of_scripts, tokens);
         match is_untouched {
@@ -154,7 +157,7 @@ impl<'n> Dispatcher<'n> {
         }
         if bytes > LARGE_BYTES {
             keys.retain(|key| is_stub(key, tokens));
-            self.fetch(&keys, tokens)?;
+            self.fetch(commands, &keys, tokens)?;
         }
         Ok(bytes)
     }
@@ -234,24 +237,39 @@ impl<'n> Dispatcher<'n> {
         })
     }
 
-    fn fetch(&mut self, stubs: &Stubs<'_>, tokens: &mut Tokens<'n>) -> Attempt {
-        match self.try_fetch(stubs, tokens)? {
+    fn fetch(
+        &mut self,
+        commands: &[Command<'_>],
+        stubs: &Stubs<'_>,
+        tokens: &mut Tokens<'n>,
+    ) -> Attempt {
+        match self.try_fetch(commands, stubs, tokens)? {
             Fetched::TooLong => Err(CommandError::OutOfMemory.into()),
             _ => Ok(()),
         }
     }
 
-    fn try_fetch(&mut self, stubs: &Stubs<'_>, tokens: &mut Tokens<'n>) -> Result<Fetched, Event> {
+    fn try_fetch(
+        &mut self,
+        commands: &[Command<'_>],
+        stubs: &Stubs<'_>,
+        tokens: &mut Tokens<'n>,
+    ) -> Attempt<Fetched> {
         let now = self.now().time;
-        let fetched = self.disk.as_mut().map_or(Fetched::All, |disk| {
-            disk.file
-                .tier
-                .fetch(stubs, false, tokens, now, &mut |fetch| {
-                    disk.asked.push(fetch);
+        let Some(tier) = self.process.flash.as_ref().map(|flash| &flash.tier) else {
+            return Ok(Fetched::All);
+        };
+        let fetched = match tier.admit(stubs, false, tokens, now) {
+            Ok(strings) => {
+                self.collect_room_for_reads((commands, strings.next_step_bytes()), stubs, tokens)?;
+                self.disk.as_mut().map_or(Fetched::All, |disk| {
+                    tier.fetch(stubs, strings, tokens, &mut |fetch| disk.asked.push(fetch))
                 })
-        });
+            }
+            Err(refusal) => refusal,
+        };
         if fetched == Fetched::Later {
-            Err(Event::Disk)
+            Err(Event::Disk.into())
         } else {
             Ok(fetched)
         }

@@ -400,7 +400,8 @@ impl Budget {
         }
     }
 
-    fn loan_bytes_max(&self) -> usize {
+    /// The most that long replies may borrow.
+    pub fn loan_bytes_max(&self) -> usize {
         LOANS_BYTES_MAX[self.shards_count().clamp(1, LOANS_BYTES_MAX.len()) - 1]
     }
 

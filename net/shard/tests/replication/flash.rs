@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use fulmar_cluster::replication::limits::MISSING_KEYS_MAX;
-use fulmar_engine::Eviction;
-use fulmar_engine::flash::{Header, Log, LogConfig};
-use fulmar_shard::{Budget, Flash};
+use fulmar_engine::flash::{Fetch, Header, Log, LogConfig};
+use fulmar_engine::{Eviction, Time};
+use fulmar_shard::{Budget, Fetched, Flash, Now};
 
 use super::cases::{core, pair, pass_one, range_a};
 use super::world::{ROOMY, World};
@@ -135,4 +135,42 @@ fn a_transaction_brings_its_strings_along_if_only_the_follower_has_flash() {
     );
     assert!(pass_one(&mut world));
     assert_eq!(world.value(1, COLD).map(|value| value.len()), Some(5_004));
+}
+
+#[test]
+fn reads_that_share_strings_do_not_wait_for_each_other() {
+    let (mut world, flash) = with_flash(0);
+    // Each group takes a little over a 16th of the memory, and the shared one more.
+    let len = ROOMY.memory_bytes / 16 / 10;
+    let group = |name, count| Vec::from_iter((0..count).map(|one| format!("{{a}}{name}{one}")));
+    let [shared, own @ ..] = [
+        group("s", 13),
+        group("x", 11),
+        group("y", 11),
+        group("z", 11),
+    ];
+    for key in shared.iter().chain(own.iter().flatten()) {
+        world.run(0, &[b"SET", key.as_bytes(), &vec![b'v'; len]]);
+        demote_all(&mut world, 0, &[key], &flash);
+    }
+    let shard = world.nodes[0].shard_mut(range_a());
+    let mut waiting = Vec::from_iter(own.iter().map(|own| {
+        let keys = shared.iter().chain(own);
+        Vec::from_iter(keys.map(|key| (shard.index(), shard.cache().key(key.as_bytes()))))
+    }));
+    for ms in (0..5_000).step_by(100) {
+        let (time, unix_ms) = (Time(ms), 1);
+        waiting.retain(|stubs| {
+            shard.trim_flash();
+            let mut read = |fetch: Arc<Fetch>| fetch.end(Some(vec![b'v'; len].into()));
+            let is_ready = (flash.admit(stubs, false, shard, time))
+                .is_ok_and(|strings| flash.fetch(stubs, strings, shard, &mut read) == Fetched::All);
+            if is_ready {
+                Flash::release(stubs, shard);
+            }
+            !is_ready
+        });
+        shard.tick(Now { time, unix_ms });
+    }
+    assert_eq!(waiting.len(), 0);
 }
