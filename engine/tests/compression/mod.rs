@@ -4,7 +4,7 @@ mod model;
 
 use std::ops::Range;
 
-use fulmar_engine::{Cache, Effort, Eviction, Expiry};
+use fulmar_engine::{Arrival, Cache, Effort, Eviction, Expiry, Recency, Time};
 
 use self::model::{Kind, NOW, cache, text};
 
@@ -113,4 +113,22 @@ fn the_last_strings_of_an_old_dictionary_give_it_up() {
     compress_all(&mut cache, 1, Effort::Thorough);
     cache.tick(NOW);
     assert_eq!((cache.dictionaries().count(), cache.len()), (1, 2_000));
+}
+
+#[test]
+fn strings_with_ages_are_compressed_while_the_lists_are_sorted() {
+    let mut cache = cache(32 << 20, Eviction::Never);
+    cache.begin_compressing();
+    write(&mut cache, 0, 0..100);
+    cache.tick(Time(NOW.0 + 9_000));
+    for number in 0..100_usize {
+        let name = number.to_le_bytes();
+        let (recency, now) = (Recency::idle(2_000), cache.time());
+        cache.backdate(&cache.key(&name), recency, Arrival::Unordered, now);
+    }
+    cache.set_eviction(Eviction::Lru);
+    compress_all(&mut cache, 0, Effort::Fast);
+    while cache.advance(cache.time(), 1_000) {}
+    assert!(cache.stats().compressed_items > 0);
+    cache.check_integrity();
 }

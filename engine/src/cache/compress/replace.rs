@@ -46,13 +46,16 @@ impl Cache {
         self.slab.set_meta(new, meta);
         self.stats.value_bytes += bytes.len() as u64;
         self.count_encoded(new, 1);
-        let list = self.list_of(new, meta);
+        // While lists are sorted, its old kind of list may be about to go out of use.
+        let list = match self.queues_of(new) {
+            Queues::Parted => self.choose_list(new),
+            Queues::One | Queues::Fifo => self.list_of(new, meta),
+        };
         match since {
             Some(since) => {
                 self.lists.insert(&mut self.slab, list, new, since);
                 self.note_insertion(key, list, since);
             }
-            None if self.queues_of(new) == Queues::Parted => self.enlist_parted(new),
             None => self.lists.push_front(&mut self.slab, list, new),
         }
         Some(new)
