@@ -230,6 +230,40 @@ fn a_full_cache_moves_to_a_share_in_its_order_and_nearly_whole() {
 }
 
 #[test]
+fn a_move_keeps_the_order_although_a_sweep_runs() {
+    let mut node = Node::new(Vec::new());
+    node.write("shop", 10_000, 1_000);
+    for number in 0..2_000 {
+        let name = format!("shop{number:06}");
+        let (cache, key) = node.place(&name);
+        cache.touch(&key, NOW);
+    }
+    node.set_shares(vec![share("shop", (0, 16), Eviction::Lru)]);
+    for cache in &mut node.caches {
+        cache.advance(NOW, 100);
+        cache.sweep_begin();
+        while cache.advance(NOW, 1_000) {}
+        cache.sweep_end();
+    }
+    node.settle();
+    node.write("shop:new", 9_000, 1_000);
+    assert_eq!(node.count("shop", 0..2_000), 2_000);
+}
+
+#[test]
+fn a_full_cache_moves_to_a_share_that_protects_all_its_keys() {
+    let mut node = Node::new(Vec::new());
+    node.write("shop", 20_000, 1_000);
+    let before = node.count("shop", 0..20_000);
+    node.set_shares(vec![share("shop", (0, 16), Eviction::Never)]);
+    node.settle();
+    assert_eq!(
+        (node.used("default"), node.count("shop", 0..20_000)),
+        (0, before)
+    );
+}
+
+#[test]
 fn shares_that_swap_their_keys_lose_none() {
     let mut all = Vec::from(["a", "b"].map(|name| share(name, (6, 6), Eviction::Lru)));
     let mut node = Node::new(all.clone());
@@ -362,6 +396,7 @@ fn no_change_of_rules_loses_or_damages_a_protected_key() {
         lease
             .into_iter()
             .for_each(|old| node.caches[0].release(old));
+        node.caches.iter_mut().for_each(Cache::sweep_end);
         node.settle();
     }
 }

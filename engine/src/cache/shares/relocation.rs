@@ -11,6 +11,8 @@ use crate::{Cache, Database, ShareId};
 
 /// Copying so many bytes counts as much as looking at a chunk.
 const BYTES_PER_STEP: usize = 256;
+/// Moves may take the cache this many pages above its limit.
+const EXCESS_PAGES_MAX: usize = 16;
 
 /// How far it has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,10 +61,7 @@ impl Cache {
     /// Takes about so many steps; true if there is more to do now.
     pub(super) fn relocate(&mut self, steps_max: usize) -> bool {
         let mut steps_count = 0;
-        while self
-            .relocation
-            .is_some_and(|state| state != Relocation::Resting)
-        {
+        while self.can_relocate() {
             if steps_count >= steps_max {
                 return true;
             }
@@ -77,10 +76,27 @@ impl Cache {
         false
     }
 
+    fn can_relocate(&self) -> bool {
+        match self.relocation {
+            // A sweep needs the lists to grow only at their heads, and a walk over the pages loses the items' order.
+            Some(Relocation::Due | Relocation::InLists) => {
+                self.sweep.is_none() || self.may_refuse_by_size()
+            }
+            Some(Relocation::InPages { .. }) => true,
+            Some(Relocation::Resting) | None => false,
+        }
+    }
+
+    /// Whether writes can fail because of a share's size, which must then be right soon.
+    fn may_refuse_by_size(&self) -> bool {
+        (self.shares.iter()).any(|(_, share)| {
+            share.bytes_max < usize::MAX && share.keeps_items(self.config.eviction)
+        })
+    }
+
     /// A chunk, with its age if that is known. `None` need not be the end.
     fn next_to_check(&mut self) -> Option<(Handle, Option<Moment>)> {
         self.relocation = match self.relocation.as_mut()? {
-            // A sweep needs the lists to grow only at their heads.
             Relocation::Due | Relocation::InLists if self.sweep.is_some() => Some(NEW_WALK),
             Relocation::Due => {
                 self.lists.begin_pass(&mut self.slab);
@@ -168,7 +184,10 @@ impl Cache {
     fn allocate_for_stray(
         &mut self,
         &Stray {
-            chunk, item, to, ..
+            chunk,
+            item,
+            from,
+            to,
         }: &Stray,
     ) -> Option<Handle> {
         self.pin_chunk(item);
@@ -184,6 +203,10 @@ impl Cache {
             false => None,
         };
         let new = new.or_else(|| self.allocate_in_place(to).ok());
+        // If nothing may be evicted, only the moves themselves free pages. They do so only if most items move.
+        let may_exceed = self.is_mostly_leaving(from.share)
+            && self.slab.in_use_count() < self.slab.resident_max() + EXCESS_PAGES_MAX;
+        let new = new.or_else(|| may_exceed.then(|| self.slab.allocate_beyond(to))?);
         (self.exceeds_maximums, self.stats.out_of_memory) = before;
         self.slab.unpin(chunk);
         self.unpin(item);

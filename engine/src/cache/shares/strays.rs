@@ -45,6 +45,11 @@ impl Cache {
         self.strays_to_pass = STRAYS_PASSED_PER_TICK;
     }
 
+    pub(super) fn is_mostly_leaving(&self, share: ShareId) -> bool {
+        let leaving_bytes = self.ledgers[share.index()].stray_bytes[Strays::Leaving as usize];
+        2 * leaving_bytes >= self.slab.pages_of(share) * PAGE_BYTES
+    }
+
     /// So much has come to its share, or was evicted.
     pub(super) fn forget_stray(&mut self, from: ShareId, to: ShareId, bytes: usize) {
         for (share, kind) in [(from, Strays::Leaving), (to, Strays::Coming)] {
