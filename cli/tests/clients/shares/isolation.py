@@ -15,7 +15,7 @@ from compressed import values
 from harness import Server, require, wait_until
 from job_queues.workers import Library
 from keeping.data import adding, frames, loaded, send_all
-from resp import Connection, ErrorReply
+from resp import Connection, ErrorReply, encode
 from shares.tenants import (
     JOBS,
     MEMORY,
@@ -270,3 +270,19 @@ def ten_times_the_memory_of_three_nodes_through_a_kill(context):
     with Cluster(context, 3, max_memory="64MiB", compression=None) as cluster:
         victim = cluster.holders()[slot_of("jobs")][0]
         three_tenants(context, next(node.port for node in cluster.nodes if node is not victim), 3 * 640, victim.kill)
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_busy_shard_evicts_nothing_that_was_protected_meanwhile(context):
+    spin = "local a = redis.call('TIME') repeat local b = redis.call('TIME') until (b[1] - a[1]) * 1e6 + b[2] - a[2] > 3e5"
+    for change in [("SHARE", "SET", "kept", "PREFIX", "key:", "MIN", "30%", "POLICY", "noeviction"), ("CONFIG", "SET", "maxmemory-policy", "noeviction")] * 2:
+        with context.serve(max_memory="32MiB", compression="off") as server, Connection(server.port) as busy, Connection(server.port) as link:
+            send_all(link, (("SET", f"key:{number}", "v" * 4_000) for number in range(9_000)))
+            time.sleep(0.3)
+            before = link.ok("DBSIZE")
+            busy.send(encode("EVAL", spin, 1, "key:1"))
+            time.sleep(0.05)
+            link.ok(*change)
+            busy.reply()
+            time.sleep(0.3)
+            require(link.ok("DBSIZE") > before - 100, f"{change[0]}: {link.ok('DBSIZE')} of {before} keys are left")

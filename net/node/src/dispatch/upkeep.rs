@@ -62,10 +62,10 @@ impl<'n> Dispatcher<'n> {
         );
         self.process.key_events.listen(shard);
         self.process.tracking.tick(shard);
+        let eviction = self.process.tuning.eviction();
+        shard.set_eviction(eviction);
         // Loading may evict by another policy.
         if !self.process.snapshots.is_loading() {
-            let eviction = self.process.tuning.eviction();
-            shard.set_eviction(eviction);
             *lock(&self.handle.comparison) = shard.compare_policies(shard_bytes(self.process), now);
             if eviction == Eviction::Auto {
                 shard.choose_eviction(&self.process.last_clear_comparison());

@@ -116,7 +116,9 @@ impl Budget {
     /// Has the calm shards free so many bytes beyond the debt. False if they can't now.
     fn take_from_calm(&self, bytes: usize, held: &mut dyn Held) -> bool {
         let wanted = bytes.cast_signed() - self.passing_bytes().cast_signed();
-        let may_give = |cache: &Cache| cache.is_calm() && !cache.awaits_flash();
+        let may_give = |cache: &Cache| {
+            cache.is_calm() && !cache.awaits_flash() && self.has_current_rules(cache)
+        };
         // After the limit was lowered, the items owe more than any burst.
         let wanted = wanted.min(self.available() + (BURST_DEBT_BYTES_MAX + bytes).cast_signed());
         self.make_room_among(&may_give, wanted, usize::MAX, held)

@@ -161,10 +161,12 @@ impl Budget {
             let mut has_taken = false;
             by_age.clear();
             for place in (0..self.shards_count()).filter(|place| !exhausted.contains(place)) {
+                // The command that holds it has begun under its rules, and may need the room.
+                let is_held = held.engine(place).is_some();
                 self.with(place, held, |cache| {
                     let is_calm = cache.is_calm();
                     self.are_calm[place].store(is_calm, Relaxed);
-                    if may_give(cache) {
+                    if may_give(cache) && (is_held || self.has_current_rules(cache)) {
                         has_taken |= take_free(cache);
                         let rank = (!cache.has_only_stubs(), is_calm, cache.oldest_idle_bytes());
                         by_age.push((rank, place));

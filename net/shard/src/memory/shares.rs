@@ -147,6 +147,14 @@ impl Budget {
         }
     }
 
+    /// False for an engine that was in use during a change of the policy or the shares, and might evict keys that are protected by now.
+    pub(super) fn has_current_rules(&self, cache: &Cache) -> bool {
+        let has_older_policy = self.keeps_items() && cache.eviction().may_lose(false);
+        let has_older_shares = self.division.is_unsettled.load(Relaxed)
+            && !Arc::ptr_eq(cache.shares(), &self.shares());
+        !(has_older_policy || has_older_shares)
+    }
+
     fn has_older_shares(&self, place: usize) -> bool {
         self.given_shares[place].load(Relaxed) != Arc::as_ptr(&self.shares()).addr()
     }
