@@ -47,6 +47,8 @@ use crate::settings::{Reloader, Settings, defaults};
 const GAVE_UP: u8 = 4;
 /// That of a node that could not write its last snapshot, or the rules of its shares.
 const NOT_SAVED: u8 = 5;
+/// That of a node whose place another process has taken.
+const SUPERSEDED: u8 = 6;
 
 /// A distributed in-memory cache. With no command, runs a server with default settings.
 #[derive(Parser)]
@@ -185,6 +187,7 @@ fn run() -> ExitCode {
         .map_err(Box::from)
         .and_then(|started| serve(&words, settings, started, &log));
     match (ended, log.format) {
+        (Ok(losses), _) if losses.is_superseded => return ExitCode::from(SUPERSEDED),
         (Ok(losses), _) if losses.has_failed_to_save => return ExitCode::from(NOT_SAVED),
         (Ok(losses), _) if losses.drain.is_some() => return ExitCode::from(GAVE_UP),
         (Ok(_), _) => return ExitCode::SUCCESS,

@@ -201,6 +201,22 @@ def an_outdated_directory(context):
 
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_copied_directory(context):
+    """A second process with a copy of a node's directory takes that node's place. The first exits, instead of serving alone."""
+    with Cluster(context, 3) as cluster:
+        keys = [b"key:%d" % i for i in range(500)]
+        write_all(cluster, keys, wait=1)
+        original, copy = cluster.nodes[1], cluster.make_node()
+        shutil.copytree(original.directory, copy.directory)
+        for first, second in (original, copy), (copy, original):
+            second.start()
+            code = first.server.wait(15)
+            require(code == 6 and first.log_lines("a later start of this node"), f"exit code {code}:\n{first.server.log_tail()}")
+            cluster.wait_ready()
+            require_all(cluster, keys, node=second, what=f"through {second}")
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def two_nodes_survive_either(context):
     """Two nodes: if either is lost, the other takes over within 2 s, and no replicated key is lost."""
     with Cluster(context, 2) as cluster:

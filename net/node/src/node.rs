@@ -88,6 +88,12 @@ impl Node {
         self.process.snapshots.has_last_failed()
     }
 
+    /// Whether it stops because its cluster knows a later start of the same node.
+    pub fn is_superseded(&self) -> bool {
+        (self.process.cluster.as_ref())
+            .is_some_and(|shared| shared.is_superseded.load(Ordering::Relaxed))
+    }
+
     /// Whether its cores are ending.
     pub fn is_stopping(&self) -> bool {
         self.process.is_stopping()

@@ -9,7 +9,9 @@
 use std::collections::BTreeSet;
 use std::iter::successors;
 
-use super::timing::{HEARTBEAT_MS, RELAYED_COUNT, RELAYED_HEARTBEAT_MS, REPORT_FANOUT};
+use super::timing::{
+    HEARTBEAT_MS, QUIET_MARGIN_MS, RELAYED_COUNT, RELAYED_HEARTBEAT_MS, REPORT_FANOUT,
+};
 use super::{Coordinator, Event};
 use crate::message::{Envelope, HEARTBEAT_BYTES_MAX, Heartbeat, Message};
 use crate::{FormatLevel, NodeId, Time, Topology};
@@ -33,12 +35,12 @@ fn neighbours(topology: &Topology, me: NodeId) -> Vec<NodeId> {
 impl Coordinator {
     /// Whether a member that still counts as alive has not been heard for longer than usual.
     pub fn has_quiet_member(&self, now: Time) -> bool {
-        self.others().any(|id| {
-            self.liveness.is_heard(id, now)
-                && !self
-                    .liveness
-                    .is_heard(id, now.plus_ms(super::timing::QUIET_MARGIN_MS))
-        })
+        (self.others()).any(|id| self.liveness.is_heard(id, now) && self.is_overdue(id, now))
+    }
+
+    /// Whether a member has not been heard for longer than usual. It need not be silent yet.
+    pub fn is_overdue(&self, id: NodeId, now: Time) -> bool {
+        !self.liveness.is_heard(id, now.plus_ms(QUIET_MARGIN_MS))
     }
 
     /// Sends the heartbeats that are due, or asks for answers at once, and sets the time of the next ones.
@@ -109,7 +111,7 @@ impl Coordinator {
     }
 
     /// The other members of the decided topology.
-    pub(super) fn others(&self) -> impl Iterator<Item = NodeId> {
+    pub fn others(&self) -> impl Iterator<Item = NodeId> {
         let members = self.decided.iter().flat_map(|topology| topology.members());
         members.map(|member| member.id).filter(|&id| id != self.me)
     }

@@ -77,6 +77,8 @@ pub(crate) struct Shared {
     pub(crate) is_stepping_down: AtomicBool,
     /// This node or another is stepping down, and may be no member meanwhile.
     pub(crate) has_step_down: AtomicBool,
+    /// A member has said that it knows a later start of this node.
+    pub(crate) is_superseded: AtomicBool,
     /// How much longer than usual to wait for other nodes, since this one is running late.
     pub(crate) overload_ms: AtomicU64,
     messages: (Sender<ControlMessage>, Receiver<ControlMessage>),
@@ -123,6 +125,7 @@ impl Shared {
             cluster: Mutex::default(),
             is_stepping_down: AtomicBool::new(false),
             has_step_down: AtomicBool::new(false),
+            is_superseded: AtomicBool::new(false),
             lease: ServingLease::default(),
             is_down: AtomicBool::new(false),
             is_starting: AtomicBool::new(true),

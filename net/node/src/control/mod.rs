@@ -24,6 +24,7 @@ mod revocations;
 mod sentinel;
 pub(crate) mod state;
 mod step_down;
+mod superseded;
 mod tasks;
 mod users;
 
@@ -130,6 +131,7 @@ pub(crate) struct Control<'n> {
     wake_all: bool,
     core_watch: CoreWatch,
     isolation: isolation::Isolation,
+    pings: superseded::Pings,
     /// When it began to leave the cluster.
     leaving_since: Option<Time>,
     /// The coordinator has yet to hear of that.
@@ -192,6 +194,7 @@ impl<'n> Control<'n> {
             wake_all: false,
             core_watch: CoreWatch::default(),
             isolation: isolation::Isolation::default(),
+            pings: superseded::Pings::default(),
             leaving_since: None,
             is_leave_due: false,
             left_at: None,

@@ -39,6 +39,7 @@ impl<B: Backend> Core<'_, B> {
             control.tick_revocations(now);
             if let Some(nodes) = self.dispatcher.nodes_mut() {
                 control.watch_isolation(now, nodes);
+                control.stop_if_superseded(now, nodes);
             }
         }
         self.dispatcher.memory.tick();

@@ -332,6 +332,9 @@ impl InboundNodeSession {
         };
         match (frame, proven.purpose) {
             (Frame::Goodbye(_), _) => Some(Stop::Close),
+            (Frame::Ping { .. }, _) if is_old(&proven, context) => {
+                self.leave(Goodbye::OldIncarnation, context)
+            }
             // Its sender may not know that a late greeting has replaced it, and would find out with its next command.
             (Frame::Ping { .. }, _)
                 if self

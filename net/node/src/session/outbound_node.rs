@@ -1,6 +1,8 @@
 //! A connection to another node that this one has opened. After the greeting it sends frames and receives
 //! replies.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::node::{
     Decoded, Decoder, Encoder, Frame, Goodbye, HelloReply, KEEPS_EARLIER, OutOfStep, Part, Purpose,
@@ -162,6 +164,10 @@ impl OutboundNodeSession {
             }
             Frame::Goodbye(Goodbye::Drained) if self.is_open => {
                 nodes.handle_drained(id);
+                return Some(Stop::Close);
+            }
+            Frame::Goodbye(Goodbye::OldIncarnation) if self.is_open => {
+                nodes.shared().is_superseded.store(true, Relaxed);
                 return Some(Stop::Close);
             }
             Frame::Goodbye(reason) => {

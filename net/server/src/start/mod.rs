@@ -94,6 +94,8 @@ pub struct Losses {
     pub drain: Option<Unsaved>,
     /// Whether its last snapshot could not be written.
     pub has_failed_to_save: bool,
+    /// Whether another process has taken its place in the cluster.
+    pub is_superseded: bool,
 }
 
 /// Stops a server, from any thread.
@@ -235,6 +237,7 @@ impl Server {
         outcome.map(|()| Losses {
             drain: self.node.report_drain(),
             has_failed_to_save: self.node.has_failed_to_save(),
+            is_superseded: self.node.is_superseded(),
         })
     }
 }
