@@ -101,8 +101,12 @@ impl Coordinator {
         self.branches.allowed_until = now.plus_ms(OPERATOR_REQUEST_MS);
     }
 
+    fn is_branch_asked_for(&self) -> bool {
+        self.now < self.branches.allowed_until
+    }
+
     fn may_branch(&self) -> bool {
-        self.config.minority == Minority::Serve || self.now < self.branches.allowed_until
+        self.config.minority == Minority::Serve || self.is_branch_asked_for()
     }
 
     /// Whether this node is in the minority, and is to serve. If a member vouches for a quorum, that quorum
@@ -123,8 +127,8 @@ impl Coordinator {
         match self.is_current() {
             true => !self.is_frozen(),
             false => {
-                let is_asked = self.now < self.branches.allowed_until;
-                (self.has_waited_for_restarts() || is_asked && !self.awaits_loading_member())
+                (self.has_waited_for_restarts()
+                    || self.is_branch_asked_for() && !self.awaits_loading_member())
                     && !topology.members().iter().any(has_data)
             }
         }
@@ -224,9 +228,7 @@ impl Coordinator {
         let outcome = successor(topology, &change, positions);
         self.branches.lacks_data = topology.is_whole() && outcome.lost_ranges > 0
             || outcome.topology.members().iter().all(Member::is_vote_only);
-        if self.branches.lacks_data
-            && self.now >= self.branches.allowed_until
-            && !Bug::LeadsWithoutData.is_on()
+        if self.branches.lacks_data && !self.is_branch_asked_for() && !Bug::LeadsWithoutData.is_on()
         {
             return;
         }
