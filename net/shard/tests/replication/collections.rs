@@ -1,8 +1,8 @@
 //! Hashes, sets, sorted sets and lists: a write costs what it changed, and an element that moves is always in one place.
 
-use fulmar_cluster::FormatLevel;
+use fulmar_cluster::{FormatLevel, Time};
 
-use super::cases::{pair, pass_one};
+use super::cases::{pair, pass_one, range_a};
 use super::random::Random;
 use super::world::{ROOMY, Sizes, World};
 
@@ -183,4 +183,54 @@ fn collections_wait_for_the_format_level() {
         );
     }
     assert_eq!(world.run(0, &[b"SCARD", b"{a}s"]), b":0\r\n");
+}
+
+#[test]
+fn a_full_sync_ends_although_writers_outrun_it() {
+    let element = &[b'e'; 50_000][..];
+    let push = [&[&b"RPUSH"[..], b"{a}live"][..], &[element; 8]].concat();
+    let loads: [&[&[&[u8]]]; 2] = [
+        &[&[
+            b"SORT",
+            b"{a}source",
+            b"BY",
+            b"nosort",
+            b"STORE",
+            b"{a}live",
+        ]],
+        &[&push, &[b"LTRIM", b"{a}live", b"-80", b"-1"]],
+    ];
+    for (number, load) in loads.into_iter().enumerate() {
+        let mut sizes = ROOMY;
+        sizes.limits.sync_bytes_per_second = 10 << 20;
+        let mut world = World::new(&[1, 1], sizes);
+        (0..10).for_each(|_| _ = world.run(0, &push));
+        world.run(
+            0,
+            &[
+                b"SORT",
+                b"{a}live",
+                b"BY",
+                b"nosort",
+                b"STORE",
+                b"{a}source",
+            ],
+        );
+        world.decide_copies(&[1, 2]);
+        world.learn_all();
+        let has_arrived = (0..400).any(|_| {
+            let now = Time(world.now.time.0);
+            let backlog =
+                (world.nodes[0].replication(range_a())).backlog(Time(0), now, |_, _| true);
+            if backlog.lagging.is_none() {
+                load.iter().for_each(|args| _ = world.run(0, args));
+            }
+            world.advance();
+            (0..4).for_each(|_| _ = pass_one(&mut world));
+            world.advance_ms(10);
+            let cache = world.nodes[1].shard(range_a()).cache();
+            cache.peek(&cache.key(b"{a}live"), world.now.time).is_some()
+        });
+        assert!(has_arrived, "load {number}");
+    }
 }

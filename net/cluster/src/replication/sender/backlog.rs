@@ -14,9 +14,14 @@ const LATE_RANGES_MAX: usize = 4;
 const REREAD_CREDIT_BYTES: u64 = 64 * 1024;
 
 impl Followed {
-    /// Whether a failover could promote it. Nobody waits for a copy that is being filled.
+    /// Whether a failover could promote it.
     fn is_promotable(&self) -> bool {
         self.is_complete && self.stage == Stage::Following
+    }
+
+    /// Whether it is on its way to become complete. One whose sync is paused for want of memory is not.
+    fn is_being_filled(&self) -> bool {
+        self.stage != Stage::Following || self.may_take_over && !self.is_complete
     }
 }
 
@@ -24,8 +29,10 @@ impl FollowerSender {
     /// How long the follower has left batches unanswered; `None` if writers have no reason to wait for it.
     pub(in crate::replication) fn silent_ms(&self, now: Time) -> Option<u64> {
         let since = self.in_flight.front().map_or(now, |_| self.progress);
-        (self.followed.iter().any(Followed::is_promotable) || self.awaited_ranges().is_some())
-            .then(|| now.ms_since(since))
+        let is_awaited = self.followed.iter().any(Followed::is_promotable)
+            || self.awaited_ranges().is_some()
+            || self.transfers.outrun_ranges().next().is_some();
+        is_awaited.then(|| now.ms_since(since))
     }
 
     pub(super) fn is_window_full(&self, limits: &Limits) -> bool {
@@ -112,6 +119,10 @@ impl FollowerSender {
         }
         let late = || self.holds(copies).filter(|&(_, held)| is_late(held));
         let mut add = |range| ranges.get_or_insert(RangeSet::EMPTY).insert(range);
+        // This is the only case in which writers wait for a copy that is being filled.
+        (self.transfers.outrun_ranges())
+            .filter(|&range| self.is_copy(range, copies, Followed::is_being_filled))
+            .for_each(&mut add);
         if is_behind || late().count() > LATE_RANGES_MAX {
             let all = self.followed.iter().filter(|one| one.is_promotable());
             all.for_each(|one| add(one.range));
@@ -127,9 +138,12 @@ impl FollowerSender {
 
     /// For each promotable range, the first entry whose long value is still being sent.
     fn holds(&self, copies: &Copies) -> impl Iterator<Item = (Range, LogOffset)> {
-        self.transfers.first_holds().filter(|&(range, _)| {
-            let followed = copies.place(range).and_then(|place| self.of_place(place));
-            followed.is_some_and(Followed::is_promotable)
-        })
+        (self.transfers.first_holds())
+            .filter(|&(range, _)| self.is_copy(range, copies, Followed::is_promotable))
+    }
+
+    fn is_copy(&self, range: Range, copies: &Copies, is_such: fn(&Followed) -> bool) -> bool {
+        let followed = copies.place(range).and_then(|place| self.of_place(place));
+        followed.is_some_and(is_such)
     }
 }

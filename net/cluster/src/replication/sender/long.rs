@@ -5,7 +5,7 @@
 //! - Parts are read only when the log has been sent to its head, and effects on the value are sent meanwhile. So
 //!   what the follower has assembled is always the beginning of the present value.
 //! - A collection is sent in pieces of whole elements. What the follower has is always a subset of it, and of a list a
-//!   prefix. One that is replaced starts over.
+//!   prefix. One that is replaced starts over. If that recurs, or it grows as fast as it is sent, its writers do wait.
 //! - A string that is replaced is pinned and sent to its end; then the key is sent again. Starting over instead
 //!   would never end if it is replaced faster than it can be sent.
 //! - A string on flash waits here for its read, however short it is. So does a value that a long command is changing.
@@ -108,6 +108,10 @@ impl FollowerSender {
                 if let Some(permit) = pace {
                     permit.spend(batch.bytes - bytes_before);
                     paced_bytes += batch.bytes - bytes_before;
+                } else if let Some(permit) =
+                    permit.as_deref_mut().filter(|_| transfer.advances_sync())
+                {
+                    permit.note_progress(batch.bytes - bytes_before);
                 }
                 match step {
                     Step::Paused => break,
@@ -165,7 +169,7 @@ impl SendContext<'_> {
         let seq = self.copies.get(range).expect("it is at home here").seq;
         let progress = &mut transfer.progress;
         let pinned = progress.as_ref().and_then(|one| one.pinned.clone());
-        let mut step = Step::Gone;
+        let (mut step, mut is_outrun) = (Step::Gone, false);
         let mut send = |item: ItemView<'_>| {
             let (head, attributes) = (item.head, self.understood(item.attributes));
             let mut push = |kind: EntryKind<'_>, bytes| {
@@ -183,6 +187,7 @@ impl SendContext<'_> {
                     sent_bytes: 0,
                     piece: None,
                     cursor: 0,
+                    elements_left: 2 * head.elements_count,
                     seen: self.log.head(),
                     pinned: None,
                 }
@@ -202,6 +207,8 @@ impl SendContext<'_> {
                         0,
                     );
                     step = Step::Ended(0);
+                } else if progress.elements_left == 0 {
+                    (progress.elements_left, is_outrun) = (head.elements_count, true);
                 }
                 return;
             }
@@ -237,6 +244,9 @@ impl SendContext<'_> {
             Some((pinned, _)) => self.store.read_pinned(pinned, &mut send),
             None => self.store.read(range, key, &mut send),
         };
+        if is_outrun {
+            transfer.note_setback();
+        }
         step
     }
 }
@@ -256,6 +266,7 @@ fn send_pieces(
         };
         if progress.sent_bytes == 0 {
             progress.cursor = piece.next;
+            progress.elements_left = progress.elements_left.saturating_sub(piece.elements_count);
         }
         let rest = &(*piece.bytes).as_ref()[progress.sent_bytes..];
         let part = &rest[..rest.len().min(PART_BYTES_MAX)];

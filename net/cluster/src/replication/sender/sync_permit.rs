@@ -63,8 +63,13 @@ impl SyncPermit {
     }
 
     /// Notes that `bytes` bytes of a sync were sent.
-    pub(super) fn spend(&mut self, bytes: usize) {
+    pub(super) fn note_progress(&mut self, bytes: usize) {
         self.progress += bytes as u64;
+    }
+
+    /// The same for bytes that count towards the pace.
+    pub(super) fn spend(&mut self, bytes: usize) {
+        self.note_progress(bytes);
         self.bytes = self.bytes.saturating_sub_unsigned(bytes as u64);
     }
 }

@@ -5,19 +5,26 @@
 //! 2. `holds` and `transactions` have exactly those of all transfers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::replication::limits::TRANSFERS_BYTES_MAX;
 use crate::replication::{Lane, LogOffset, Piece, Pinned};
 use crate::{Range, Seq, Term};
 
+/// After so many setbacks, writers wait for a transfer even if its copy is still being filled. After more, waiting does
+/// not help: a script that doesn't declare its keys never waits.
+const AWAITED_SETBACKS: RangeInclusive<u8> = 2..=8;
+
 /// A long value that has to be sent.
 pub(super) struct Transfer {
     pub(super) range: Range,
     pub(super) term: Term,
     pub(super) lane: Lane,
-    /// Only a full sync wants it, so it keeps that sync's pace.
+    /// Only a full sync wants it, so it keeps that sync's pace, until its first setback.
     pub(super) is_paced: bool,
+    /// How often it has started over, or its collection has grown as fast as it was sent.
+    setbacks_count: u8,
     /// Who waits for it beside the log: a full sync, or a rewind.
     is_of_sync: bool,
     is_fetched: bool,
@@ -37,6 +44,8 @@ pub(super) struct Progress {
     /// A collection's elements that are being sent, and the cursor behind them.
     pub(super) piece: Option<Piece>,
     pub(super) cursor: u64,
+    /// It is a setback once so many more elements are sent.
+    pub(super) elements_left: usize,
     /// The follower's parts have all changes before this place in the log.
     pub(super) seen: LogOffset,
     /// The value that is being sent, if it was replaced at this place in the log.
@@ -68,6 +77,17 @@ pub(super) struct Transfers {
 }
 
 impl Transfer {
+    /// Whether its bytes bring a full sync nearer to its end.
+    pub(super) fn advances_sync(&self) -> bool {
+        self.is_of_sync && self.setbacks_count <= *AWAITED_SETBACKS.end()
+    }
+
+    /// Drops the full sync's pace, at which it might never end.
+    pub(super) fn note_setback(&mut self) {
+        self.is_paced = false;
+        self.setbacks_count = self.setbacks_count.saturating_add(1);
+    }
+
     /// Whether the entry at `offset` is about a later value than the one that is being sent.
     pub(super) fn is_older_than(&self, offset: LogOffset) -> bool {
         let pinned = self.progress.as_ref().and_then(|one| one.pinned.as_ref());
@@ -123,6 +143,7 @@ impl Transfers {
                 term,
                 lane,
                 is_paced: origin == Origin::Sync,
+                setbacks_count: 0,
                 is_of_sync: false,
                 is_fetched: false,
                 hold: None,
@@ -201,10 +222,19 @@ impl Transfers {
         std::iter::successors(first, of_next_range).copied()
     }
 
+    /// The ranges of the transfers whose turn it is, and that may never end unless their writers wait.
+    pub(super) fn outrun_ranges(&self) -> impl Iterator<Item = Range> {
+        let firsts = self.lanes.iter().filter_map(VecDeque::front);
+        (firsts.map(|key| &self.by_key[key]))
+            .filter(|one| AWAITED_SETBACKS.contains(&one.setbacks_count))
+            .map(|one| one.range)
+    }
+
     /// Makes a key's transfer start over, behind the others of its lane.
     pub(super) fn restart(&mut self, key: &[u8]) {
         let transfer = self.by_key.get_mut(key).expect("it has a transfer");
         if transfer.progress.take().is_some() {
+            transfer.note_setback();
             (self.aborted).push((transfer.lane, transfer.range, transfer.term));
             self.lanes[transfer.lane.index()].rotate_left(1);
         }
