@@ -95,15 +95,24 @@ fn fail(error: CommandError, shards: &mut dyn ShardSet, reply: &mut dyn ValueSin
 
 #[inline(never)]
 fn end_write(spec: &CommandSpec, args: &[&[u8]], shards: &mut dyn ShardSet, now: Now) {
+    let end = |key| {
+        let (shard, key) = shards.locate(key);
+        shard.end_write(&key, now);
+    };
     let first = match spec.has_one_key {
         true => Some(args[1]),
         // These log each of their keys themselves.
         false if matches!(spec.id, CommandId::DEL | CommandId::UNLINK) => None,
+        // It was meant to replace each of them.
+        false
+            if spec.id == const { CommandId::named("msetex") }
+                && args.iter().any(|word| word.eq_ignore_ascii_case(b"XX")) =>
+        {
+            return spec.keys_in(args).for_each(end);
+        }
         false => spec.keys_in(args).next(),
     };
-    if let Some((shard, key)) = first.map(|key| shards.locate(key)) {
-        shard.end_write(&key, now);
-    }
+    first.into_iter().for_each(end);
 }
 
 #[inline(never)]

@@ -77,8 +77,8 @@ pub(crate) struct Replica {
     command_at: LogOffset,
     pub(crate) absent_keys: absent_keys::AbsentKeys,
     pub(crate) unversioned: unversioned::UnversionedWrites,
-    /// The hash of the key that the present command has logged last.
-    last_logged: Option<u64>,
+    /// The range and hash of the key that the present command has logged last. The range tells its database.
+    last_logged: Option<(u16, u64)>,
     /// About how much followers must be sent for the present command's long values.
     command_bytes: usize,
     /// Where the last large write ends in the log.
@@ -128,7 +128,7 @@ impl Replica {
             Change::Boundary => {
                 self.replication.begin_command();
                 (self.command_bytes, self.hints.is_next_building) = (0, false);
-                self.command_at = self.replication.log_head();
+                (self.command_at, self.last_logged) = (self.replication.log_head(), None);
                 self.expect_several_keys(true);
             }
             Change::Range(range) => self.absent_keys.forget_range(range.index()),
@@ -146,7 +146,7 @@ impl Replica {
         now: Now,
     ) {
         let invalidates = self.track_write(key, intent, now);
-        self.last_logged = Some(key.hash());
+        self.last_logged = Some((key.range(), key.hash()));
         if !matches!(effect, Effect::Missing) {
             self.absent_keys.forget(key);
         }
@@ -374,7 +374,7 @@ impl Shard {
     /// deletion: the key may have been evicted only here, and a failover would bring back what was to be removed.
     pub fn end_write(&mut self, key: &Key<'_>, now: Now) {
         if let Some(replica) = &mut self.replica
-            && replica.last_logged.take() != Some(key.hash())
+            && replica.last_logged.take() != Some((key.range(), key.hash()))
         {
             if self.cache.peek_any(key, now.time).is_none() {
                 replica.log_write(

@@ -1160,3 +1160,30 @@ fn no_write_overtakes_the_follow_of_its_range() {
     world.settle();
     assert!(world.value(1, b"scanned11.1:6").is_some());
 }
+
+#[test]
+fn msetex_that_finds_its_keys_evicted_deletes_them_all_at_the_replica() {
+    let mut world = pair(ROOMY);
+    world.run(0, &[b"MSET", b"{a}1", b"old", b"{a}2", b"old"]);
+    world.settle();
+    let keys = [b"{a}1", b"{a}2"];
+    keys.iter().for_each(|key| world.evict(0, *key));
+    world.run(
+        0,
+        &[b"MSETEX", b"2", keys[0], b"new", keys[1], b"new", b"XX"],
+    );
+    world.settle();
+    assert_eq!(keys.map(|key| world.value(1, key)), [None, None]);
+}
+
+#[test]
+fn an_earlier_command_does_not_stand_for_a_write_that_finds_nothing() {
+    let mut world = pair(ROOMY);
+    world.run(0, &[b"SET", b"{a}2", b"old"]);
+    world.run(0, &[b"MCGET", b"{a}2", b"mg", b"c"]);
+    world.settle();
+    world.evict(0, b"{a}2");
+    world.run(0, &[b"SET", b"{a}2", b"new", b"XX"]);
+    world.settle();
+    assert_eq!(world.value(1, b"{a}2"), None);
+}
