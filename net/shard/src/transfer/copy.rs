@@ -16,6 +16,8 @@ pub(super) const PIECE_BYTES: usize = 64 << 10;
 pub(crate) const EFFECTS_BYTES_MAX: usize = 1 << 20;
 /// After so many restarts, the command becomes a long one, for which writers wait.
 const RESTARTS_MAX: u8 = 3;
+/// The same after so many steps that have brought the end no nearer, since a queue can grow as fast as it is copied.
+const VAIN_STEPS_MAX: usize = 16;
 /// A transfer is dropped after this long without a step.
 const IDLE_MS_MAX: u64 = 2_000;
 
@@ -54,6 +56,10 @@ pub(crate) struct CopyTarget {
     cursor: ValueCursor,
     assembler: Assembler,
     restarts_count: u8,
+    /// The fewest elements that were left after a step,
+    left_count_min: usize,
+    /// and the steps since then.
+    vain_steps_count: usize,
     stepped_at: Time,
 }
 
@@ -126,7 +132,9 @@ pub(crate) fn copy(
     now: Time,
 ) -> Result<Copied, CommandError> {
     let mut target = holding(shards, from, now, |shards| resume(shards, (from, to), now));
-    let may_pause = may_pause && target.restarts_count < RESTARTS_MAX;
+    let may_pause = may_pause
+        && target.restarts_count < RESTARTS_MAX
+        && target.vain_steps_count < VAIN_STEPS_MAX;
     let mut copy_pieces = || {
         if !may_pause {
             let cache = &shards.at(from.0.index()).cache;
@@ -228,6 +236,8 @@ fn resume(
         cursor: ValueCursor::default(),
         assembler: Assembler::new(false, &to.1, cache),
         restarts_count,
+        left_count_min: usize::MAX,
+        vain_steps_count: 0,
         stepped_at: now,
     }
 }
@@ -249,10 +259,14 @@ fn copy_piece(
         .cursor
         .append_piece(&collection, PIECE_BYTES, &mut piece);
     let cache = &mut shards.at(target.names[1].0.index()).cache;
-    target
-        .assembler
-        .push(&piece, cache)
-        .then(|| !has_more || target.assembler.elements_count(cache) == Some(len))
+    target.assembler.push(&piece, cache).then_some(())?;
+    let count = target.assembler.elements_count(cache);
+    let left_count = len.saturating_sub(count.unwrap_or(0));
+    target.vain_steps_count += 1;
+    if left_count < target.left_count_min {
+        (target.left_count_min, target.vain_steps_count) = (left_count, 0);
+    }
+    Some(!has_more || count == Some(len))
 }
 
 #[cfg(test)]
@@ -261,7 +275,7 @@ mod tests {
     use fulmar_engine::{CollectionType, Config, Direction, Expiry, KeyHasher};
 
     use super::*;
-    use crate::{Entry, Now, Placement, RangeOf, Single};
+    use crate::{CollectionEdit, Entry, Now, Placement, RangeOf, Single};
 
     const NOW: Now = Now {
         time: Time(1),
@@ -303,6 +317,36 @@ mod tests {
         all
     }
 
+    fn step(shard: &mut Shard, may_pause: bool, now: Now) -> Result<Copied, CommandError> {
+        let placement = &Placement {
+            homes: &HomeTable::even(1),
+            hasher: shard.cache.hasher(),
+            range_of: RangeOf::AllBytes,
+        };
+        let [from, to] = [&b"from"[..], b"to"].map(|name| (ShardIndex(0), shard.cache.key(name)));
+        let shards = &mut Single::new(shard, None, placement);
+        copy(shards, (&from, &to), may_pause, now.time)
+    }
+
+    fn empty_shard() -> Shard {
+        let config = Config::new(16 << 20, KeyHasher::new([1, 2, 3, 4]));
+        Shard::new(ShardIndex(0), config, 7).expect("sane limits")
+    }
+
+    #[test]
+    fn a_copy_ends_although_its_source_grows_as_fast() {
+        let shard = &mut empty_shard();
+        let is_whole = (0..50).any(|_| {
+            let append = |edit: &mut CollectionEdit<'_, '_>| {
+                (0..128).try_for_each(|_| edit.insert(edit.view().len(), &[7; 1_000]))
+            };
+            let mut source = entry(shard, b"from", NOW);
+            (source.edit_collection(CollectionType::List, KeyEvent::RPush, append)).expect("room");
+            matches!(step(shard, true, NOW), Ok(Copied::Whole(_)))
+        });
+        assert!(is_whole);
+    }
+
     #[test]
     fn a_copy_equals_its_source_whatever_happens_between_two_steps() {
         let disturbances: [fn(&mut Shard); 5] = [
@@ -312,25 +356,8 @@ mod tests {
             |shard| _ = entry(shard, b"from", NOW).set_expiry(Expiry::At(Time(500))),
             |shard| shard.flush(None, NOW),
         ];
-        let (hasher, homes) = (KeyHasher::new([1, 2, 3, 4]), &HomeTable::even(1));
-        let placement = &Placement {
-            homes,
-            hasher,
-            range_of: RangeOf::AllBytes,
-        };
         for (number, disturb) in disturbances.into_iter().enumerate() {
-            let shard = &mut Shard::new(ShardIndex(0), Config::new(16 << 20, hasher), 7)
-                .expect("sane limits");
-            let [from, to] =
-                [&b"from"[..], b"to"].map(|name| (ShardIndex(0), shard.cache.key(name)));
-            let step = |shard: &mut Shard, may_pause, now: Now| {
-                copy(
-                    &mut Single::new(shard, None, placement),
-                    (&from, &to),
-                    may_pause,
-                    now.time,
-                )
-            };
+            let shard = &mut empty_shard();
             push(shard, 0..10_000, NOW);
             assert!(matches!(step(shard, true, NOW), Ok(Copied::Partly)));
             disturb(shard);
@@ -339,7 +366,7 @@ mod tests {
                 panic!("no room")
             };
             shard
-                .store_draft(&to.1, (draft, Expiry::Never), None, LATER)
+                .store_draft(&shard.cache.key(b"to"), (draft, Expiry::Never), None, LATER)
                 .expect("room");
             assert!(
                 elements(shard, b"from") == elements(shard, b"to"),
