@@ -4,6 +4,7 @@ import contextlib
 import functools
 import itertools
 import select
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -292,3 +293,27 @@ def a_long_transaction_counts_what_it_has_added(context):
         for start in (10_000, 20_000):
             *_, (_, count) = pipeline(link, [("MULTI",), ("PFADD", "seen", *range(start, start + 500)), ("PFCOUNT", "seen"), ("EXEC",)])
         require(count == link.ok("PFCOUNT", "seen"), f"the second transaction has counted {count}")
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def transactions_on_new_connections_let_others_have_all_keys(context):
+    """Their locks overlap without end, unless they stand back for a command that waits."""
+    has_replied = threading.Event()
+
+    def work(number):
+        while not has_replied.is_set():
+            with Connection(server.port, 60) as own:
+                own.send(encode("MULTI") + encode("ZUNIONSTORE", f"to:{number}", 1, f"set:{number}") + encode("EXEC"))
+                [own.reply() for _ in range(3)]
+
+    with context.serve() as server, Connection(server.port, 30) as link, ThreadPoolExecutor(6) as pool:
+        for number in range(6):
+            link.ok("SADD", f"set:{number}", *(f"m{member}" for member in range(20_000 + 5_000 * number)))
+        workers = [pool.submit(work, number) for number in range(6)]
+        try:
+            time.sleep(0.5)
+            for _ in range(5):
+                link.ok("DBSIZE")
+        finally:
+            has_replied.set()
+        [worker.result() for worker in workers]

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use fulmar_commands::Transaction;
 use fulmar_commands::table::CommandId;
-use fulmar_engine::Database;
+use fulmar_engine::{Database, Time};
 use fulmar_shard::{Account, Charge};
 
 use super::Dispatcher;
@@ -211,9 +211,19 @@ pub(crate) struct LongCommands<'n> {
     /// When the core last had replies to send.
     replied_us: u64,
     are_resting: bool,
+    /// The last command that has made a transaction long, and when.
+    pub(crate) last_in_transaction: Option<(CommandId, Time)>,
 }
 
 impl<'n> LongCommands<'n> {
+    /// Whether a transaction has the command that has lately made one long. For a client's first one, since some clients connect for each request.
+    pub(crate) fn suspects(&self, transaction: &Transaction, now: Time) -> bool {
+        const SUSPECTED_MS: u64 = 10_000;
+        self.last_in_transaction.is_some_and(|(id, at)| {
+            now.0 < at.0 + SUSPECTED_MS && transaction.any_queued(|spec, _| spec.id == id)
+        })
+    }
+
     pub(crate) fn have_room(&self) -> bool {
         self.queue
             .iter()

@@ -124,8 +124,8 @@ pub(crate) struct Client {
     pub(crate) resolved: Box<str>,
     /// It must stay on its core: another one's links could overtake its messages.
     pub(crate) has_used_links: bool,
-    /// Its last script or transaction was suspended. The next may be as long, even with another text.
-    pub(super) was_long: bool,
+    /// Its last script or transaction was suspended. The next may be as long, even with another text. `None` before its first.
+    pub(super) was_long: Option<bool>,
     /// Its command has turned out to be long, and waits for its turn to begin.
     pub(super) awaits_long: bool,
     /// Its input is known to end with its present command.
@@ -214,7 +214,7 @@ impl Client {
             waiter: None,
             resolved: Box::default(),
             has_used_links: false,
-            was_long: false,
+            was_long: None,
             awaits_long: false,
             is_last_command: false,
             pipelining: Pipelining::No,

@@ -191,7 +191,11 @@ impl Client {
             "it overtakes no earlier command"
         );
         // Each long command that ends wakes all that wait, so these must not repeat their brief attempts.
-        if is_exec && self.was_long || self.awaits_long {
+        let is_suspect = || {
+            (context.dispatcher.long_commands)
+                .suspects(&self.transaction, context.dispatcher.now().time)
+        };
+        if is_exec && self.was_long.unwrap_or_else(is_suspect) || self.awaits_long {
             context
                 .dispatcher
                 .admit_long(context.contender, &mask, context.tokens)?;
@@ -323,7 +327,8 @@ impl Client {
             .flatten();
         let (scripts, contender) = (&dispatcher.scripts, context.contender);
         // A transaction holds all shards, so it would have to wait for any long script anyway.
-        let may_be_long = self.was_long || eval.as_ref().is_none_or(|eval| scripts.was_long(eval));
+        let may_be_long =
+            self.was_long == Some(true) || eval.as_ref().is_none_or(|eval| scripts.was_long(eval));
         if !dispatcher.long_commands.have_room() {
             dispatcher.contenders.park(contender, mask, false);
             return Err(Event::Lock.into());
@@ -418,7 +423,9 @@ impl Client {
             context.output.writer().truncate(replied);
         }
         if call.spec.scope == Scope::Script {
-            self.was_long = suspended.is_some() && self.origin.can_wait();
+            let is_long = suspended.is_some() && self.origin.can_wait();
+            // A brief script says nothing about the client's first transaction.
+            self.was_long = (is_long || self.was_long.is_some()).then_some(is_long);
         }
         if let Some(rest) = suspended {
             let mask = if roams {

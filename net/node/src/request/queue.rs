@@ -104,8 +104,9 @@ impl Client {
                     .execute(&mut shards, now, &mut replay, sink)
             },
         );
-        self.was_long = shards.suspended.is_some() && self.origin.can_wait();
+        self.was_long = Some(shards.suspended.is_some() && self.origin.can_wait());
         if let Some(present) = shards.suspended.take() {
+            let long_command = present.fiber().map(|fiber| (fiber.spec.id, now.time));
             let needs_client = self.origin.is_resp() && self.transaction.has_stateful_rest();
             if needs_client && context.aside.is_none() {
                 self.begin(Box::new(LongQueue), ReplyForm::Silent);
@@ -127,6 +128,8 @@ impl Client {
                 context.detach(present, &needed, self, (CommandId::EXEC, &[b"EXEC"], form));
             (long.reply, long.rest, long.client) = (begun, Some(Box::new(rest)), client);
             context.dispatcher.begin_long(long);
+            let last = &mut context.dispatcher.long_commands.last_in_transaction;
+            *last = long_command.or(*last);
         } else if is_unframed {
             let reply = form.frame(
                 context.output.replies().split_off(start),
