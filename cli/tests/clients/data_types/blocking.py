@@ -158,3 +158,17 @@ def groups_in_full_memory(context):
         reply = link.call("XREADGROUP", "GROUP", name, name, "STREAMS", "a", "b", ">", ">")
         got = {key: len(entries) for key, entries in reply} if isinstance(reply, list) else {}
         equal([link.call("XPENDING", key, name)[0] for key in "ab"], [got.get(b"a", 0), 20_000 + got.get(b"b", 0)])
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_client_that_has_gone_behind_its_pipeline_takes_nothing(context):
+    with context.serve() as server, Connection(server.port) as link:
+        with Connection(server.port) as worker:
+            worker.send(encode("BLPOP", "jobs", 0))
+            wait_until(lambda: b"blocked_clients:1" in link.ok("INFO", "clients"), 5, "it is blocked")
+            worker.send(encode("SET", "key", "x" * 1_000) * 80)
+            time.sleep(0.2)
+        time.sleep(0.2)
+        link.ok("RPUSH", "jobs", "job")
+        wait_until(lambda: b"blocked_clients:0" in link.ok("INFO", "clients"), 5, "it has gone")
+        equal(link.ok("LLEN", "jobs"), 1)

@@ -207,6 +207,12 @@ impl Connection {
                 Progress::Idle
             };
         }
+        // A client that has gone behind input that is not being read must not take an element.
+        if self.receive == Receive::Idle
+            && (self.session.client()).is_some_and(Client::awaits_element)
+        {
+            self.look_for_close();
+        }
         if self.is_postponed() {
             return self.receive_encrypted(&[], dispatcher, pool);
         }

@@ -300,6 +300,10 @@ impl Client {
         Some(self.waiting.as_ref()?.job.stage())
     }
 
+    pub(crate) fn awaits_element(&self) -> bool {
+        (self.waiting.as_ref()).is_some_and(|waiting| waiting.job.awaits_element())
+    }
+
     pub(crate) fn is_gathering(&self) -> bool {
         matches!(self.stage(), Some(Stage::Gathering { .. }))
     }
