@@ -117,7 +117,10 @@ impl Connection {
         self.account(dispatcher);
         let progress = match tail_len {
             0 => Progress::Idle,
-            _ => self.receive(&tail[..tail_len], dispatcher, pool),
+            _ => {
+                dispatcher.note_late_input();
+                self.receive(&tail[..tail_len], dispatcher, pool)
+            }
         };
         (total, progress)
     }

@@ -35,6 +35,7 @@ impl Connection {
                 break;
             };
             total += count;
+            dispatcher.note_late_input();
             progress = self.receive(&step[..count], dispatcher, pool);
         }
         pool.give(step);

@@ -355,6 +355,11 @@ impl<'n> Dispatcher<'n> {
         self.clock.now()
     }
 
+    /// To be called for input that is taken in the middle of a turn. A lease that has ended before it arrived must not seem valid.
+    pub(crate) fn note_late_input(&mut self) {
+        self.clock.read();
+    }
+
     // --- one turn ---
 
     pub(crate) fn start_turn(&mut self) {

@@ -364,7 +364,8 @@ impl Shard {
             .keys
             .iter_mut()
             .find(|one| one.is(key) && now.time >= one.local_until)?;
-        let until = until.min(own.until());
+        // A delayed flush must not wait for a holder that has stopped answering.
+        let until = (until.min(own.until())).min(self.delayed_flush.at.unwrap_or(Time::NEVER));
         let lease = (now.time < until).then(|| ReadLease::new(own.id, own.has_deadline, until))?;
         one.holders
             .retain(|holder| holder.node != node || holder.lease.until() > until);
@@ -507,6 +508,18 @@ mod tests {
             [false, true, true]
         );
         shard
+    }
+
+    #[test]
+    fn no_lease_outlasts_a_delayed_flush() {
+        let mut shard = leased_at_2000();
+        shard.delayed_flush.at = Some(Time(2_300));
+        assert!(leases(&mut shard, 2_200));
+        shard.tick(Now {
+            time: Time(2_300),
+            unix_ms: 1,
+        });
+        assert_eq!(shard.delayed_flush.at, None);
     }
 
     #[test]
