@@ -115,6 +115,9 @@ def slow_subscribers(context):
     """A stalled subscriber is dropped at the hard limit, or after the soft limit's delay, and blocks no others."""
     message = "x" * 10_000
     with context.serve() as server, Connection(server.port) as publisher, subscribe(server.port, "news") as reader:
+        publisher.ok("CONFIG", "SET", "client-output-buffer-limit", f"pubsub 0 1 {2 ** 63 - 1 if not context.is_redis else 60}")
+        publisher.ok("PUBLISH", "news", message)
+        equal(reader.reply()[-1], message.encode())
         for limit, seconds in (("pubsub 2mb 0 0", 0), ("pubsub 0 1mb 1", 1)):
             publisher.ok("CONFIG", "SET", "client-output-buffer-limit", limit)
             require(publisher.ok("CONFIG", "GET", "client-output-buffer-limit")[1].endswith(

@@ -120,7 +120,7 @@ impl Connection {
         let (unread, (hard, soft)) = (self.unread_pushes_bytes(), pushes.bytes_max());
         self.reader.too_much_since =
             (unread > soft).then(|| self.reader.too_much_since.unwrap_or(now));
-        let is_late = |since: Time| now.0 > since.0 + pushes.limit().soft_ms();
+        let is_late = |since: Time| now.0.saturating_sub(since.0) > pushes.limit().soft_ms();
         let reason = if unread > hard {
             format!("more than {hard} (client-output-buffer-limit pubsub)")
         } else if self.reader.too_much_since.is_some_and(is_late) {
