@@ -12,6 +12,10 @@ use crate::client::tracking::TrackingMode::{self, Broadcast, OptIn, OptOut};
 
 /// The most bytes for the prefixes of one client, each of which counts 64 bytes more.
 const PREFIX_BYTES_MAX: usize = 64 * 1024;
+/// So many bytes of prefixes are accepted even while memory is short.
+const PREFIX_FREE_BYTES: usize = 1_024;
+/// The client, its registration and the node's two tables each have a copy of the prefixes.
+const COPIES_COUNT: usize = 4;
 
 /// CLIENT TRACKING.
 pub(super) fn set(
@@ -47,6 +51,11 @@ pub(super) fn set(
                 &prefixes
             };
             wanted.prefixes.extend(all.iter().map(|&one| one.into()));
+            let bytes = bytes_of(wanted.prefixes.iter().map(|one| &**one));
+            if bytes > PREFIX_FREE_BYTES && node.dispatcher.memory.are_buffers_large() {
+                return Err(CommandError::OutOfMemory);
+            }
+            wanted.prefixes_bytes = COPIES_COUNT * bytes;
         }
     } else {
         return Err(CommandError::Syntax);
@@ -134,10 +143,14 @@ fn check(
     check_prefixes(&current.prefixes, prefixes)
 }
 
+fn bytes_of<'p>(prefixes: impl Iterator<Item = &'p [u8]>) -> usize {
+    prefixes.map(|one| one.len() + 64).sum()
+}
+
 /// Checks that no key can match two prefixes of a client.
 fn check_prefixes(current: &BTreeSet<Box<[u8]>>, new: &[&[u8]]) -> Result<(), CommandError> {
     let all = (current.iter().map(|one| &**one)).chain(new.iter().copied());
-    if all.map(|one| one.len() + 64).sum::<usize>() > PREFIX_BYTES_MAX {
+    if bytes_of(all) > PREFIX_BYTES_MAX {
         return refuse("The prefixes of a client take too much memory");
     }
     let overlap = |one: &[u8], other: &[u8]| one.starts_with(other) || other.starts_with(one);

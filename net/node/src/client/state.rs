@@ -196,6 +196,12 @@ impl ClientState {
         self.is_subscriber() && self.version == RespVersion::Resp2
     }
 
+    /// The memory that it counts with, beyond that of every client.
+    #[inline(always)]
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.subscriptions.bytes + self.long_names_bytes + self.tracking.prefixes_bytes
+    }
+
     /// To be called when one of its names has changed.
     pub(crate) fn count_names(&mut self) {
         const USUAL_BYTES_MAX: usize = 512;

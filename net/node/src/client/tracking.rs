@@ -31,6 +31,8 @@ pub(crate) struct Tracking {
     pub is_redirect_broken: bool,
     /// The prefixes for BCAST. An empty one matches all keys.
     pub prefixes: BTreeSet<Box<[u8]>>,
+    /// The memory of all their copies.
+    pub prefixes_bytes: usize,
 }
 
 impl Tracking {

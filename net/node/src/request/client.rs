@@ -427,7 +427,7 @@ impl Client {
         self.waiting.is_none()
             && self.transit.is_empty()
             && self.transaction.is_unused()
-            && self.state.subscriptions.bytes + self.state.long_names_bytes == 0
+            && self.state.heap_bytes() == 0
     }
 
     /// What it has sent of commands that are not executed yet, in buffers and in shards.
@@ -448,8 +448,7 @@ impl Client {
     /// Its memory outside of the shards.
     #[inline]
     pub(crate) fn heap_bytes(&self) -> usize {
-        self.state.subscriptions.bytes
-            + self.state.long_names_bytes
+        self.state.heap_bytes()
             + self.transaction.heap_bytes()
             + self
                 .waiting

@@ -95,7 +95,13 @@ impl Client {
         if !user.rates().eq(self.state.user.rates()) {
             self.meter = Meter::default();
         }
-        self.state.user = Arc::clone(user);
+        // Its registration must not keep the old version alive.
+        if !Arc::ptr_eq(
+            &std::mem::replace(&mut self.state.user, Arc::clone(user)),
+            user,
+        ) {
+            self.registration.publish_client(&self.state);
+        }
     }
 
     /// Its next requests count for the user with this name, which is empty if no user has rates.

@@ -20,7 +20,7 @@ pub(crate) struct Pooled {
 }
 
 impl Interpreters {
-    /// An idle interpreter, or a new one if there is none or if it knows scripts that were flushed or has kept too much.
+    /// An idle interpreter, or a new one if there is none or if it knows scripts that were flushed.
     pub(super) fn take(
         &self,
         flushes: u64,
@@ -28,7 +28,7 @@ impl Interpreters {
         host: &dyn Host,
     ) -> Result<Pooled, CommandError> {
         let idle = self.0.borrow_mut().pop();
-        if let Some(idle) = idle.filter(|idle| idle.flushes == flushes && !idle.is_overgrown()) {
+        if let Some(idle) = idle.filter(|idle| idle.flushes == flushes) {
             return Ok(idle);
         }
         // Without a random seed the script's random numbers are the same after each start.
@@ -40,9 +40,11 @@ impl Interpreters {
         })
     }
 
-    /// Keeps one for the next script. Its last one must have ended.
+    /// Keeps one for the next script, unless it holds too much memory. Its last one must have ended.
     pub(crate) fn give_back(&self, interpreter: Pooled) {
-        self.0.borrow_mut().push(interpreter);
+        if !interpreter.is_overgrown() {
+            self.0.borrow_mut().push(interpreter);
+        }
     }
 }
 

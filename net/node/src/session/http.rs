@@ -123,8 +123,9 @@ impl HttpSession {
         }
     }
 
-    pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
-        let access = &context.dispatcher.process().access;
+    /// Takes the newest users. An idle session must too, or it would keep an old table alive.
+    pub(crate) fn renew_users(&mut self, dispatcher: &Dispatcher<'_>) {
+        let access = &dispatcher.process().access;
         if self.users_generation != Some(access.generation()) {
             self.users_generation = Some(access.generation());
             let (users, certified) = (access.users(), self.certified.clone());
@@ -134,8 +135,12 @@ impl HttpSession {
                     users,
                     certified,
                 }));
-            self.client.renew(context.dispatcher);
+            self.client.renew(dispatcher);
         }
+    }
+
+    pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
+        self.renew_users(context.dispatcher);
         let mut consumed = 0;
         let stop = match self.client.resume(context) {
             Err(event) => stop_for(event, context),
