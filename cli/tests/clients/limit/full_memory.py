@@ -6,11 +6,13 @@ import itertools
 import os
 import socket
 import tempfile
+import time
 
 from checks import check
 from cluster import Cluster
-from harness import require, wait_until
+from harness import require, status_field, wait_until
 from keeping.data import loaded
+from keeping.migration import peer
 from memory import used_memory
 from resp import Connection, ErrorReply, encode
 
@@ -301,3 +303,53 @@ def a_huge_list_of_keys_evicts_little(context):
         list_more_than_fits(link, 32_000)
     with Cluster(context, 2, replicas=0, max_memory="32MiB") as cluster, cluster.nodes[0].connect(40) as link:
         list_more_than_fits(link, 56_000)
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_compressed_payload_needs_room_for_its_content(context):
+    with peer(context.referee, tempfile.mkdtemp()) as source, context.serve(max_memory="32MiB") as server, Connection(server.port) as link:
+        source.link.ok("HSET", "hash", "n" * 50_000_000, "v" * 50_000_000)
+        source.link.ok("XADD", "stream", "*", *[1] * 1_000_000)
+        source.link.ok("HSET", "fits", "short", "v" * 1_500_000, "long", "v" * 4_000_000)
+        link.ok("MSET", *(word for number in range(20) for word in (number, os.urandom(500_000))))
+        for key in "hash", "stream":
+            reply = link.call("RESTORE", key, 0, source.link.ok("DUMP", key))
+            require(str(reply)[:3] == "OOM" and link.ok("DBSIZE") == 20, f"{key}: {reply}, and {link.ok('DBSIZE')} keys")
+        link.ok("RESTORE", "fits", 0, source.link.ok("DUMP", "fits"))
+        require(link.ok("HMGET", "fits", "short", "long") == [b"v" * 1_500_000, b"v" * 4_000_000], "wrong values")
+        require(status_field(server.pid, "VmHWM") < (32 << 20) + server.base_bytes, "memory above the limit")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def short_commands_reserve_their_long_buffers(context):
+    repeat = "local s, t = ('x'):rep(1e6), {} for i = 1, 60 do t[i] = s end return redis.call('xadd', KEYS[1], '*', unpack(t))"
+    with context.serve(max_memory="64MiB") as server, Connection(server.port) as link:
+        pipeline(link, [("SETBIT", "bits1", 55 << 23, 1), ("RPUSH", "list", 1)])
+        for command in ("BITOP", "ONE", "to", "bits1", "bits1"), ("SORT", "list", "GET", "bits*"), ("EVAL", repeat, 1, "stream"):
+            reply, peak = link.call(*command), status_field(server.pid, "VmHWM")
+            require("OOM" in str(reply) and peak < (64 << 20) + server.base_bytes, f"{command[0]}: {str(reply)[:40]}, {peak >> 20} MiB")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def idle_clients_keep_no_uncounted_memory(context):
+    with context.serve(max_memory="64MiB") as server, Connection(server.port) as link, contextlib.ExitStack() as stack:
+        link.ok("ACL", "SETUSER", "default", "resetchannels", *(f"&{number:016000}" for number in range(200)))
+        before = used_memory(link)
+        for number in range(40):
+            idle = stack.enter_context(Connection(server.port))
+            idle.ok("CLIENT", "TRACKING", "ON", "BCAST", *(word for part in "abcd" for word in ("PREFIX", f"{part}{number:016000}")))
+            link.ok("ACL", "SETUSER", "default", "+get" if number % 2 else "+set")
+            time.sleep(0.05)
+        wait_until(lambda: used_memory(link) > before + 40 * 64_000 * 3, 5, "the prefixes count")
+        require(status_field(server.pid, "VmRSS") < (64 << 20) + server.base_bytes, "old versions of the user stay")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def bitop_evicts_no_operand_for_its_buffer(context):
+    with context.serve(max_memory="96MiB", eviction="volatile-ttl") as server, Connection(server.port) as link:
+        for number in range(600):
+            link.ok("SET", number, os.urandom(100_000), "EX", 9_000)
+        for key, bit in ("a", 14 << 23), ("b", 13 << 23):
+            pipeline(link, [("SETBIT", key, bit, 1), ("EXPIRE", key, 100)])
+        pipeline(link, [("BITOP", "OR", "to", "a", "b")])
+        require(link.ok("BITCOUNT", "to") == 2, "an operand has counted as empty")

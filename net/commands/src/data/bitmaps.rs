@@ -11,6 +11,7 @@ use fulmar_protocol::resp::BULK_BYTES_MAX;
 use fulmar_shard::{Content, Expiry, KeyEvent, StringValue};
 
 use self::fields::{bit_field, bit_field_access};
+use super::UNRESERVED_BYTES;
 use super::strings::{cut_range, resolve_range};
 use crate::arguments::{integer, is};
 use crate::call::length;
@@ -160,7 +161,9 @@ fn bit_op(call: &mut Call<'_>) -> Replied {
         ];
         return Err(CommandError::script(text.concat()));
     }
-    let (mut result, mut repeated) = (Vec::new(), Vec::new());
+    let buffers_count = 1 + usize::from(operation == BitOperation::One);
+    let len = reserve_for_operands(call, keys, buffers_count)?;
+    let (mut result, mut repeated) = (Vec::with_capacity(len), Vec::new());
     // The first value is copied, unless it is to be merged with the union of all others.
     let (last, first) = keys.split_at(usize::from(unites_others));
     for (number, key) in first.iter().chain(last).enumerate() {
@@ -170,7 +173,6 @@ fn bit_op(call: &mut Call<'_>) -> Replied {
         };
         let bytes_count = call.keys.entry(key).read_string(|value| {
             if operation == BitOperation::Not {
-                result.reserve_exact(value.len());
                 value.parts().for_each(|part| {
                     vectorized(
                         #[inline(always)]
@@ -186,7 +188,7 @@ fn bit_op(call: &mut Call<'_>) -> Replied {
             let mut at = 0;
             for part in value.parts() {
                 if operation == BitOperation::One {
-                    repeated.resize(result.len(), 0);
+                    repeated.resize(len.max(result.len()), 0);
                     let both = result[at..].iter().zip(part).map(|(old, new)| old & new);
                     repeated[at..]
                         .iter_mut()
@@ -205,6 +207,7 @@ fn bit_op(call: &mut Call<'_>) -> Replied {
             result[bytes_count.unwrap_or(0)..].fill(0);
         }
     }
+    repeated.truncate(result.len());
     merge(BitOperation::Diff1, &mut result, &repeated);
     let mut target = call.keys.entry(call.args[2]);
     if result.is_empty() {
@@ -213,6 +216,20 @@ fn bit_op(call: &mut Call<'_>) -> Replied {
         target.store_string(Content::Bytes(&result), Expiry::Never, Some(KeyEvent::Set))?;
     }
     call.reply_count(result.len())
+}
+
+/// Reserves buffers as long as the longest of these strings, and returns that length.
+fn reserve_for_operands(call: &mut Call<'_>, keys: &[&[u8]], count: usize) -> Parsed<usize> {
+    let mut len = 0;
+    for key in keys {
+        let entry = call.keys.entry(key);
+        len = len.max(entry.peek_string()?.map_or(0, |value| value.len()));
+    }
+    if len > UNRESERVED_BYTES {
+        call.keys
+            .keeping_all(keys, |all| all.reserve(count * len))?;
+    }
+    Ok(len)
 }
 
 impl BitRange {

@@ -17,6 +17,7 @@ use fulmar_shard::{CollectionType, Content, Direction, Expiry, Item, KeyEvent, V
 use self::forms::STRING;
 pub use self::libraries::{decode_library_record, dump_libraries, restore_libraries};
 use self::payload::{encode, open, read_string};
+use super::UNRESERVED_BYTES;
 use super::collections::reply::AT_ONCE_BYTES_MAX;
 use super::steps::{AtOnce, Pause};
 use crate::arguments::{integer, is};
@@ -47,6 +48,8 @@ const MEASURED_MAX: usize = 100_000;
 
 /// About the shortest element in a payload.
 const ELEMENT_BYTES_MIN: usize = 16;
+/// APPEND decompresses into at most this fraction of the memory. It can't begin again with more, since it has added elements by then.
+const APPENDED_DIVISOR: usize = 8;
 
 /// What DUMP replies for an item.
 pub(crate) fn payload_of(item: &Item<'_>) -> Vec<u8> {
@@ -174,25 +177,28 @@ fn restore(call: &mut Call<'_>) -> Replied {
     let bytes_max = call.keys.entry(call.args[1]).value_bytes_max();
     let (form, mut content) = open(&payload, &mut call.keys)?;
     if form == STRING {
-        let value = read_string(&mut content, &mut |bytes_count, is_compressed| {
+        let value = read_string(&mut content, &mut |bytes_count, allocated_bytes| {
             check_length(bytes_count, bytes_max)?;
-            (call.keys).reserve(if is_compressed { bytes_count } else { 0 })
+            call.keys.reserve(allocated_bytes)
         })?;
         if !is_past {
             (call.keys.entry(call.args[1])).store_string(Content::Bytes(&value), expiry, None)?;
         }
     } else {
         let kind = collections::kind_of(form).ok_or(CommandError::DumpOfOtherType)?;
-        call.keys
-            .store_collection(call.args[1], (kind, expiry), None, |edit| match is_past {
+        let mut room = Room::new(UNRESERVED_BYTES, bytes_max);
+        // No memory can be reserved during an edit, so it begins again with more.
+        while let Err(error) =
+            (call.keys).store_collection(call.args[1], (kind, expiry), None, |edit| match is_past {
                 true => Ok(()),
-                false => collections::decode(
-                    form,
-                    content,
-                    &mut |bytes, _| check_length(bytes, bytes_max),
-                    edit,
-                ),
-            })?;
+                false => collections::decode(form, content, &mut room.allow(), edit),
+            })
+        {
+            // The strings need as much again once they are stored.
+            let may_fit = room.needed_bytes < memory_bytes(call) / 2;
+            call.keys
+                .reserve(room.grow().filter(|_| may_fit).ok_or(error)?)?;
+        }
     }
     match is_past {
         true => _ = call.keys.entry(call.args[1]).delete(),
@@ -211,23 +217,62 @@ fn append(call: &mut Call<'_>) -> Replied {
     let payload = call.value(3)?;
     let (form, content) = open(&payload, &mut AtOnce)?;
     let kind = collections::kind_of(form).ok_or(CommandError::DumpOfOtherType)?;
+    let room_bytes = memory_bytes(call) / APPENDED_DIVISOR;
     let mut entry = call.keys.entry(call.args[1]);
     entry
         .peek_collection(kind)?
         .ok_or(CommandError::NoSuchKey)?;
     let (bytes_max, recency) = (entry.value_bytes_max(), entry.recency());
     entry.edit_collection(kind, KeyEvent::Restore, |edit| {
-        collections::decode(
-            form,
-            content,
-            &mut |bytes, _| check_length(bytes, bytes_max),
-            edit,
-        )
+        let mut room = Room::new(room_bytes, bytes_max);
+        collections::decode(form, content, &mut room.allow(), edit)
     })?;
     if let Some(recency) = recency {
         entry.backdate(recency);
     }
     call.reply_ok()
+}
+
+/// The memory into which a collection's strings are decompressed. Two are there at a time: a name and its value.
+struct Room {
+    bytes: usize,
+    needed_bytes: usize,
+    string_bytes_max: usize,
+}
+
+impl Room {
+    fn new(bytes: usize, string_bytes_max: usize) -> Self {
+        Self {
+            bytes,
+            needed_bytes: 0,
+            string_bytes_max,
+        }
+    }
+
+    fn allow(&mut self) -> impl FnMut(usize, usize) -> Replied {
+        let mut last_bytes = 0;
+        move |bytes_count, bytes| {
+            check_length(bytes_count, self.string_bytes_max)?;
+            self.needed_bytes = bytes + std::mem::replace(&mut last_bytes, bytes);
+            (self.needed_bytes <= self.bytes)
+                .then_some(())
+                .ok_or(CommandError::OutOfMemory)
+        }
+    }
+
+    /// Returns by how much; `None` if it was not too small. It at least doubles, to bound the number of attempts.
+    fn grow(&mut self) -> Option<usize> {
+        let lacking @ 1.. = self.needed_bytes.saturating_sub(self.bytes) else {
+            return None;
+        };
+        let more = lacking.max(self.bytes);
+        self.bytes += more;
+        Some(more)
+    }
+}
+
+fn memory_bytes(call: &Call<'_>) -> usize {
+    (call.keys.budget()).map_or(usize::MAX, |budget| budget.limit())
 }
 
 fn check_length(bytes_count: usize, bytes_max: usize) -> Replied {

@@ -35,3 +35,6 @@ fn has_word(args: &[&[u8]], option: &str) -> bool {
     args.iter()
         .any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
 }
+
+/// A command's buffer may be so long without reserving its memory.
+const UNRESERVED_BYTES: usize = 1 << 20;

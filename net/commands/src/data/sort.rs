@@ -6,8 +6,9 @@ use fulmar_engine::{Direction, key_of_score};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_shard::Target;
-use fulmar_shard::{CollectionType, Expiry, KeyEvent, Purpose, Value};
+use fulmar_shard::{CollectionType, Expiry, KeyEvent, Keyspace, Purpose, Value};
 
+use super::UNRESERVED_BYTES;
 use super::collections::hashes::live_field;
 use super::collections::score::score;
 use super::has_word;
@@ -154,6 +155,8 @@ impl Item {
 struct Finder<'c, 'a> {
     call: &'c mut Call<'a>,
     unreserved_bytes: usize,
+    /// Of the last value that was found, if it was too long to copy it first.
+    prepaid_bytes: usize,
     purpose: Purpose,
 }
 
@@ -189,7 +192,7 @@ impl Finder<'_, '_> {
     }
 
     fn reserve(&mut self, bytes: usize) -> Replied {
-        self.unreserved_bytes += bytes;
+        self.unreserved_bytes += bytes.saturating_sub(std::mem::take(&mut self.prepaid_bytes));
         if self.unreserved_bytes >= RESERVED_BYTES {
             self.call.keys.reserve_for(
                 self.call.args[1],
@@ -219,21 +222,24 @@ impl Finder<'_, '_> {
             return Ok(None);
         }
         self.call.keys.fetch(&key)?;
-        let mut entry = self.call.keys.entry(&key);
-        Ok(match arrow {
-            Some(arrow) => entry
-                .read_collection(CollectionType::Hash, |hash| {
-                    Some(
-                        live_field(hash, &from_star[arrow + 2..], now)?
-                            .value
-                            .bytes()
-                            .into(),
-                    )
-                })
-                .ok()
-                .flatten()
-                .flatten(),
-            None => entry.read_string(|value| value.to_vec()).ok().flatten(),
+        let field = arrow.map(|arrow| &from_star[arrow + 2..]);
+        let read = |keys: &mut Keyspace<'_>, len_max: usize| {
+            let (mut entry, fitting) = (keys.entry(&key), |len| (len <= len_max).ok_or(len));
+            let read = match field {
+                Some(field) => entry.read_collection(CollectionType::Hash, |hash| {
+                    let value = live_field(hash, field, now)?.value;
+                    Some(fitting(value.len()).map(|()| value.bytes().into()))
+                }),
+                None => {
+                    entry.read_string(|value| Some(fitting(value.len()).map(|()| value.to_vec())))
+                }
+            };
+            read.ok().flatten().flatten().transpose()
+        };
+        read(&mut self.call.keys, UNRESERVED_BYTES).or_else(|len| {
+            self.call.keys.reserve_for(&key, len, self.purpose)?;
+            self.prepaid_bytes = len;
+            read(&mut self.call.keys, len).or(Err(CommandError::OutOfMemory))
         })
     }
 }
@@ -299,6 +305,7 @@ fn execute(call: &mut Call<'_>, may_store: bool) -> Replied {
     let mut finder = Finder {
         call,
         unreserved_bytes: 0,
+        prepaid_bytes: 0,
         // Even a page can have long weights and values.
         purpose: Purpose::work_if(sort.target.is_some()),
     };

@@ -221,6 +221,19 @@ impl<'s> Keyspace<'s> {
         result
     }
 
+    /// The same for several keys.
+    pub fn keeping_all<R>(&mut self, keys: &[&[u8]], act: impl FnOnce(&mut Self) -> R) -> R {
+        let leases = Vec::from_iter(keys.iter().filter_map(|key| {
+            let (shard, placed) = self.shards.locate(key);
+            Some((shard.index(), shard.cache.hold(&placed, self.now.time)?))
+        }));
+        let result = act(self);
+        for (shard, lease) in leases {
+            self.shards.at(shard.index()).cache.release(lease);
+        }
+        result
+    }
+
     /// Notes that the reply lacks something for want of memory.
     pub fn note_shortage(&mut self) {
         self.shards.note_shortage();

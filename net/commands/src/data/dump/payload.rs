@@ -141,8 +141,8 @@ fn unseal_in_steps<'a>(payload: &'a [u8], steps: &mut impl Pause) -> Parsed<&'a 
     Ok(object)
 }
 
-/// Is asked about a string's length, and whether it is compressed, before it is read.
-pub(super) type Allow<'a> = &'a mut dyn FnMut(usize, bool) -> Parsed<()>;
+/// Is asked before a string is read: about its length, and the memory that is allocated for it if it is compressed.
+pub(super) type Allow<'a> = &'a mut dyn FnMut(usize, usize) -> Parsed<()>;
 
 /// Takes a string from the front of `input`.
 pub(super) fn read_string<'a>(input: &mut &'a [u8], allow: Allow<'_>) -> Parsed<Cow<'a, [u8]>> {
@@ -164,7 +164,7 @@ pub(super) fn read_string<'a>(input: &mut &'a [u8], allow: Allow<'_>) -> Parsed<
         None => None,
     };
     let bytes_count = read_length(input)?;
-    allow(bytes_count, compressed_count.is_some())?;
+    allow(bytes_count, compressed_count.map_or(0, |_| bytes_count))?;
     let bytes = input.split_off(..compressed_count.unwrap_or(bytes_count));
     let string = match compressed_count {
         None => bytes.map(Cow::Borrowed),

@@ -38,6 +38,8 @@ const NODE_BYTES_MAX: usize = 512 << 10;
 const ENTRIES_PER_SMALL_NODE: usize = 8;
 /// About what a record of a group takes in a payload.
 const GROUP_RECORD_BYTES: usize = 24;
+/// About what a name or value takes in the list of its entry's texts, although it may have two bytes in a payload.
+const LISTED_TEXT_BYTES: usize = 64;
 const LISTPACK_HEADER_BYTES: usize = 6;
 
 const WRONG: CommandError = CommandError::DumpFormat;
@@ -351,7 +353,7 @@ pub(super) fn decode(
         let Some([items @ .., END]) = pack.get(LISTPACK_HEADER_BYTES..) else {
             return Err(WRONG);
         };
-        decode_node(base, Items(items), edit)
+        decode_node(base, Items(items), allow, edit)
     })?;
     // Only the last part of a stream that is restored in parts has the rest.
     if is_continued && input.is_empty() {
@@ -382,14 +384,22 @@ impl<'a> Items<'a> {
         parse_i64(&self.text()?).ok_or(WRONG)
     }
 
-    fn texts(&mut self, count: i64) -> Parsed<Vec<Cow<'a, [u8]>>> {
+    fn texts(&mut self, count: i64, allow: Allow<'_>) -> Parsed<Vec<Cow<'a, [u8]>>> {
+        let count = usize::try_from(count).ok();
+        let count = count.filter(|&count| count <= self.0.len()).ok_or(WRONG)?;
+        allow(0, count * LISTED_TEXT_BYTES)?;
         (0..count).map(|_| self.text()).collect()
     }
 }
 
-fn decode_node(base: Id, mut items: Items<'_>, edit: &mut CollectionEdit<'_, '_>) -> Parsed<()> {
+fn decode_node(
+    base: Id,
+    mut items: Items<'_>,
+    allow: Allow<'_>,
+    edit: &mut CollectionEdit<'_, '_>,
+) -> Parsed<()> {
     let [_, _, names_count] = [items.integer()?, items.integer()?, items.integer()?];
-    let (names, _) = (items.texts(names_count)?, items.integer()?);
+    let (names, _) = (items.texts(names_count, allow)?, items.integer()?);
     while !items.0.is_empty() {
         let [flags, ms, sequence] = [items.integer()?, items.integer()?, items.integer()?];
         let id = Id::new(
@@ -402,7 +412,7 @@ fn decode_node(base: Id, mut items: Items<'_>, edit: &mut CollectionEdit<'_, '_>
         } else {
             names_count
         };
-        let (texts, _) = (items.texts(count)?, items.integer()?);
+        let (texts, _) = (items.texts(count, allow)?, items.integer()?);
         let fields: Vec<&[u8]> = match has_names {
             true => texts.iter().map(|text| &**text).collect(),
             false => names

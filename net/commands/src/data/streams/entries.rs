@@ -2,14 +2,15 @@
 
 use std::ops::Range;
 
-use fulmar_shard::Target;
 use fulmar_shard::{Bug, Direction, Element};
+use fulmar_shard::{Purpose, Target};
 
 use super::books;
 use super::entry::Entry;
 use super::references::{References, Removal};
 use super::steps::{self, LOOKUP_WORK};
 use super::*;
+use crate::data::UNRESERVED_BYTES;
 use crate::data::collections::reply::AT_ONCE_BYTES_MAX;
 
 /// With `~`, entries are trimmed this many at a time, and by default at most a hundred times as many.
@@ -275,6 +276,11 @@ fn add(call: &mut Call<'_>) -> Replied {
         return Ok(());
     }
     options.expect_work(call)?;
+    // The entry is put together in a buffer. A script can pass the same long string many times.
+    let bytes: usize = args.iter().map(|text| text.len()).sum();
+    if bytes > UNRESERVED_BYTES {
+        call.keys.reserve_for(key, bytes, Purpose::Work)?;
+    }
     let (id, is_trimmed) = edit(call, key, KeyEvent::XAdd, |edit| {
         let is_new = edit.view().is_empty();
         let last = if is_new {
