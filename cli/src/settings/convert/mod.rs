@@ -243,6 +243,7 @@ mod tests {
                 "snapshot_every = 300 ",
             ),
             ("save \"\"", "dir: not needed"),
+            ("save \"\"\nshutdown-on-sigterm save", "sigterm: CHECK"),
             ("hz 10", "eviction = \"noeviction\"  # Redis's default"),
             ("appendonly yes", "appendonly: CHECK"),
             ("appendonly no", "appendonly: not needed"),

@@ -123,6 +123,11 @@ pub(super) fn judge(name: &str, values: &[&str], period: Option<u32>) -> Option<
         ("lua-time-limit", _) => set("busy_reply_threshold", &text),
         ("unixsocket", _) => set("unix_socket", &text),
         ("unixsocketperm", _) => set("unix_socket_perm", &text),
+        ("shutdown-on-sigterm" | "shutdown-on-sigint", _)
+            if period.is_none() && words.contains(&"save") =>
+        {
+            Verdict::Check("set snapshot_dir, or a stop saves nothing".into())
+        }
         ("save" | "dir", _) => match (name, period) {
             (_, None) => Verdict::NotNeeded("snapshots are off"),
             ("save", Some(seconds)) => set("snapshot_every", &seconds.max(1).to_string()),
