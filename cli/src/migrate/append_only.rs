@@ -16,7 +16,7 @@ use super::files::Input;
 use super::loader::{Loader, restore};
 use super::progress::Progress;
 use super::replica::read_command;
-use super::{Done, Failure, number, unix_ms};
+use super::{Done, Failure, number, replayed, unix_ms};
 
 type Command = Vec<Vec<u8>>;
 
@@ -187,7 +187,9 @@ impl<'p> Replay<'p> {
                 restore(&entry, payload, |args| self.execute(args));
             }
             (b"SCRIPT" | b"PUBLISH" | b"PING", _) => {}
-            _ => self.execute(&args),
+            _ => replayed::adapt(&args)
+                .into_iter()
+                .for_each(|args| self.execute(&args)),
         }
         Ok(())
     }

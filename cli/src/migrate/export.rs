@@ -19,7 +19,8 @@ use super::mirror::Mirror;
 use super::pipeline::Pipeline;
 use super::progress::Progress;
 use super::remote::Remote;
-use super::{Done, Failure, IS_STDOUT_TAKEN, scan};
+use super::scan::LARGE_BYTES;
+use super::{Done, Failure, IS_STDOUT_TAKEN, clock, scan};
 use crate::size::Size;
 use crate::tool::{Ending, Target};
 
@@ -103,6 +104,7 @@ impl Export {
         let mut source = Pipeline::to_source(self.target.connect()?)?;
         let mut target = Pipeline::to_all_keys(self.remote().connect()?)?;
         target.require_other_than(&mut source)?;
+        clock::set_by(&mut target)?;
         let (address, follows) = (target.node.address().to_owned(), self.follow);
         if follows && scan::count(&mut target)? > 0 {
             return Err(Failure::Other(format!(
@@ -207,6 +209,7 @@ impl Export {
 
     fn write(&self, out: impl Write, progress: &Progress) -> Done {
         let mut server = Pipeline::to_source(self.target.connect()?)?;
+        clock::set_by(&mut server)?;
         let dialect = match self.format {
             Format::Common => Dialect::Common,
             Format::Redis => Dialect::Redis,
@@ -260,24 +263,26 @@ fn read_keys(
     progress: &Progress,
     mut take: impl FnMut(&Entry, &[u8]) -> Done,
 ) -> Done {
-    let mut read = |server: &mut Pipeline, keys: &[Vec<u8>], are_large| -> Done<usize> {
-        let values = scan::dump_measured(server, keys, &vec![are_large; keys.len()], progress)?;
+    let mut read = |server: &mut Pipeline, keys: &[Vec<u8>], sizes: &[usize]| -> Done<usize> {
+        let values = scan::dump(server, keys, sizes, progress)?;
         (values.iter()).try_for_each(|(entry, payload)| take(entry, payload))?;
         Ok(values.len())
     };
     let mut large = BTreeSet::new();
     scan::list(server, progress, |server, keys| {
-        let (are_large, mut small) = (scan::are_large(server, &keys)?, Vec::new());
-        for (key, is_large) in keys.into_iter().zip(are_large) {
-            match is_large {
-                true => _ = large.insert((server.database(), key)),
-                false => small.push(key),
+        let (sizes, mut small) = (scan::sizes_of(server, &keys)?, (Vec::new(), Vec::new()));
+        for (key, bytes) in keys.into_iter().zip(sizes) {
+            match bytes {
+                LARGE_BYTES.. => _ = large.insert((server.database(), key)),
+                _ => small.extend([(key, bytes)]),
             }
         }
-        read(server, &small, false).map(drop)
+        read(server, &small.0, &small.1).map(drop)
     })?;
     for (database, key) in large {
-        if !server.select(database)? || read(server, std::slice::from_ref(&key), true)? == 0 {
+        if !server.select(database)?
+            || read(server, std::slice::from_ref(&key), &[LARGE_BYTES])? == 0
+        {
             progress.leave_out(
                 &key,
                 "they are large keys, which are exported last, and were gone or unreadable by then",

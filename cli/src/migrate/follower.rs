@@ -15,7 +15,7 @@ use super::loader::Loader;
 use super::pipeline::{Pipeline, error_in, is_passing};
 use super::progress::{Lag, Progress};
 use super::replica::Replica;
-use super::{Done, Failure, PATIENCE, QUIET_MIN, number, scan, unix_ms};
+use super::{Done, Failure, PATIENCE, QUIET_MIN, number, replayed, scan, unix_ms};
 use crate::node::NodeError;
 
 /// Writes wait for a batch until there are so many or so long ones, or none arrives for this time.
@@ -26,7 +26,7 @@ const UPKEEP_GAP: Duration = Duration::from_millis(100);
 /// Bounds on the doubtful keys, and on the copies that wait for their offsets.
 const DOUBTS_MAX: usize = 10_000_000;
 const COPIES_MAX: usize = 10_000;
-const COPIES_PER_STEP: usize = 200;
+const COPIES_BYTES_MAX: usize = 32 << 20;
 
 pub(super) struct Follower<'p> {
     replica: Replica,
@@ -134,7 +134,8 @@ impl<'p> Follower<'p> {
             };
             match self.replica.next_command(wait) {
                 Ok(Some(command)) => {
-                    self.take(&command.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+                    let args = Vec::from_iter(command.iter().map(Vec::as_slice));
+                    replayed::adapt(&args).map_or(Ok(()), |args| self.take(&args))?;
                     heard_at = Instant::now();
                 }
                 Ok(None) if heard_at.elapsed() < PATIENCE || !self.batch.is_empty() => {
@@ -264,7 +265,7 @@ impl<'p> Follower<'p> {
         other.into_iter().for_each(|name| self.doubts.add(name));
         match lookup(args) {
             // The keys that SORT finds by a pattern may have expired early in the target.
-            Ok(spec) if spec.has_other_keys(args) => {
+            Ok(spec) if spec.has_other_keys(args) || replayed::picks_freely(spec.name, args) => {
                 let stored = spec.stored_keys_in(args);
                 stored.for_each(|key| self.doubts.add((self.database, key.to_vec())));
                 Ok(())
@@ -387,9 +388,12 @@ impl<'p> Follower<'p> {
     }
 
     fn ask_for_copies(&mut self) -> Done {
-        while self.copies.len() < COPIES_MAX {
+        let bytes_of = |copy: &KeyCopy| copy.payload.as_ref().map_or(0, Vec::len);
+        while self.copies.len() < COPIES_MAX
+            && self.copies.iter().map(bytes_of).sum::<usize>() < COPIES_BYTES_MAX
+        {
             let names: Vec<Name> = std::iter::from_fn(|| self.doubts.next_to_ask())
-                .take(COPIES_PER_STEP)
+                .take(scan::KEYS_PER_STEP)
                 .collect();
             if names.is_empty() {
                 break;

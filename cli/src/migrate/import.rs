@@ -15,8 +15,8 @@ use super::pipeline::Pipeline;
 use super::progress::Progress;
 use super::remote::Remote;
 use super::replica::Replica;
-use super::sources::{RESHARDED, Sources};
-use super::{Done, Failure, files, memcached, scan};
+use super::sources::{RESHARDED, Sources, refuse_open_slots};
+use super::{Done, Failure, clock, files, memcached, scan};
 use crate::node::NodeError;
 use crate::size::Size;
 use crate::tool::{Ending, Target};
@@ -66,7 +66,10 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) fn run(self) -> Done<Ending> {
         let (progress, import) = (Progress::new(self.rate), Arc::new(self));
-        let losses = Losses::read(&mut import.target.connect()?);
+        let mut target = Pipeline::new(import.target.connect()?)?;
+        let losses = Losses::read(&mut target.node);
+        clock::set_by(&mut target)?;
+        drop(target);
         if import.follow && scan::count(&mut Pipeline::to_all_keys(import.target.connect()?)?)? > 0
         {
             errln!(
@@ -156,6 +159,14 @@ impl Import {
         // The scan and the mirror have watched a cluster of Fulmar, and its first node may be gone.
         if matches!(ending, Ending::Well) && !(is_cluster && is_fulmar) {
             self.sources()?.confirm(&sources, self.follow, progress)?;
+            // A follower sees each key that moves.
+            for address in sources
+                .addresses()
+                .iter()
+                .filter(|_| is_cluster && !self.follow)
+            {
+                refuse_open_slots(Pipeline::new(self.source().connect_to(address)?)?)?;
+            }
         }
         Ok(ending)
     }
@@ -170,7 +181,7 @@ impl Import {
         let open = if is_fulmar {
             Pipeline::to_source
         } else {
-            Pipeline::new
+            Pipeline::to_redis_source
         };
         let (mut source, mut loader) = (
             open(self.source().connect_to(address)?)?,

@@ -7,6 +7,7 @@ use redis::FromRedisValue;
 use super::Done;
 use super::doubts::Name;
 use super::pipeline::{Pipeline, error_in};
+use super::scan::sizes_of;
 use crate::node::info_number;
 
 pub(super) struct KeyCopy {
@@ -43,7 +44,9 @@ impl KeyCopy {
             if let Some(text) = source.try_select(names[0].0)? {
                 return Err(source.node.refused(text).into());
             }
-            for (_, key) in names {
+            let sizes = sizes_of(source, names.iter().map(|(_, key)| key))?;
+            for ((_, key), bytes) in names.iter().zip(sizes) {
+                source.expect_reply(bytes)?;
                 let commands: [&[&[u8]]; 6] = [
                     &[b"MULTI"],
                     &[b"TIME"],

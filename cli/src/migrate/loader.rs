@@ -11,6 +11,8 @@ use super::{Done, Failure, memcached, unix_ms};
 
 /// Keys wait until they have this much.
 const QUEUE_BYTES: usize = 48 << 10;
+/// The target's clock may be so far ahead.
+const SKEW_MS_MAX: i64 = 1_000;
 
 pub(super) struct Loader<'p> {
     pub(super) target: Pipeline,
@@ -20,6 +22,8 @@ pub(super) struct Loader<'p> {
     /// The last key, and how far it is.
     entry: Entry,
     stage: Stage,
+    /// When all fields of its parts so far have expired, if they do.
+    empty_at: Option<i64>,
     /// Keys of the selected database with their first payloads.
     queue: Vec<(Entry, Vec<u8>)>,
     queue_bytes: usize,
@@ -66,6 +70,7 @@ impl<'p> Loader<'p> {
             is_repairing: false,
             entry: Entry::default(),
             stage: Stage::Dropped,
+            empty_at: None,
             queue: Vec::new(),
             queue_bytes: 0,
             libraries: Vec::new(),
@@ -171,18 +176,19 @@ impl<'p> Loader<'p> {
         memcached::store(&items, &mut self.target, self.progress)
     }
 
-    /// Deletes keys, if the target has their database.
-    pub(super) fn delete(&mut self, database: u64, keys: &[Vec<u8>]) -> Done {
+    /// Deletes keys, if the target has their database. False if it refuses.
+    pub(super) fn delete(&mut self, database: u64, keys: &[Vec<u8>]) -> Done<bool> {
         if keys.is_empty() || !self.target.select(database)? {
-            return Ok(());
+            return Ok(true);
         }
         let mut args: Vec<&[u8]> = vec![b"UNLINK"];
         args.extend(keys.iter().map(Vec::as_slice));
         if let Some(error) = error_in(&self.target.call(&args, is_passing_or_unknown)?) {
             keys.iter()
                 .for_each(|key| self.progress.leave_out(key, &error));
+            return Ok(false);
         }
-        Ok(())
+        Ok(true)
     }
 
     fn take_back(&mut self) -> Done {
@@ -206,7 +212,7 @@ impl<'p> Loader<'p> {
             (Record::Part(payload), Stage::Named) => {
                 self.queue_bytes += self.entry.key.len() + payload.len();
                 self.queue.push((self.entry.clone(), payload.to_vec()));
-                self.stage = Stage::Begun;
+                (self.stage, self.empty_at) = (Stage::Begun, rdb::last_deadline(payload));
                 if self.queue_bytes >= QUEUE_BYTES {
                     self.flush()?;
                 }
@@ -291,6 +297,14 @@ impl<'p> Loader<'p> {
                 .target
                 .call(&[b"RESTORE", key, b"0", payload, b"APPEND"], is_passing)?;
             match error_in(&reply).as_deref() {
+                // All fields so far have expired, so the hash begins anew with this part.
+                Some("ERR no such key")
+                    if (self.empty_at).is_some_and(|at| at <= unix_ms() + SKEW_MS_MAX) =>
+                {
+                    self.progress.copied_count.fetch_sub(self.count(), Relaxed);
+                    self.stage = Stage::Named;
+                    self.take(Record::Part(payload))?;
+                }
                 // A full target evicts an idle key first, even between its parts.
                 Some("ERR no such key")
                     if self.entry.idle_seconds > Some(0) && !is_over(&self.entry) =>
@@ -301,7 +315,10 @@ impl<'p> Loader<'p> {
                     self.take_back()?;
                     self.leave_out(error);
                 }
-                None => {}
+                None => {
+                    self.empty_at =
+                        (self.empty_at).and_then(|at| Some(at.max(rdb::last_deadline(payload)?)));
+                }
             }
         }
         Ok(())

@@ -270,8 +270,10 @@ impl<'p> Mirror<'p> {
     fn is_as_copied(&mut self, key: &[u8]) -> Done<bool> {
         let ttl = (self.loader.target).call(&[b"PTTL", key], is_passing_or_unknown)?;
         let now_ms = unix_ms();
+        let keys = [key.to_vec()];
+        let sizes = scan::sizes_of(&mut self.source, &keys)?;
         let Some((entry, payload)) =
-            scan::dump(&mut self.source, &[key.to_vec()], self.progress)?.pop()
+            scan::dump(&mut self.source, &keys, &sizes, self.progress)?.pop()
         else {
             // It may have expired just now.
             return Ok(!self.exists(key)?);
@@ -397,11 +399,19 @@ impl<'p> Mirror<'p> {
             return Ok(());
         }
         self.databases.insert(database);
-        let values = scan::dump(&mut self.source, keys, self.progress)?;
+        let sizes = scan::sizes_of(&mut self.source, keys)?;
+        scan::pieces(keys, &sizes).try_for_each(|piece| self.copy_piece(database, piece))
+    }
+
+    fn copy_piece(&mut self, database: u64, (keys, sizes): (&[Vec<u8>], &[usize])) -> Done {
+        let values = scan::dump(&mut self.source, keys, sizes, self.progress)?;
         // Not only those that are gone: an old value must not stay if the target refuses the new one.
         let mut old = keys.to_vec();
         old.retain(|key| self.copied.contains_key(&self.hash(database, key)));
-        self.loader.delete(database, &old)?;
+        // If the target keeps them, their next change must delete them again.
+        if !self.loader.delete(database, &old)? {
+            old.clear();
+        }
         for key in old {
             let hash = self.hash(database, &key);
             self.streams.remove(&hash);

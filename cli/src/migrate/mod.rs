@@ -23,6 +23,7 @@ macro_rules! say {
 }
 
 mod append_only;
+mod clock;
 mod doubts;
 mod export;
 mod files;
@@ -38,6 +39,7 @@ mod owners;
 mod pipeline;
 mod progress;
 mod remote;
+mod replayed;
 mod replica;
 mod scan;
 mod snapshots;
@@ -50,6 +52,7 @@ use std::time::Duration;
 
 use fulmar_commands::rdb::Damage;
 
+use self::clock::unix_ms;
 pub(crate) use self::export::Export;
 pub(crate) use self::import::Import;
 use crate::node::NodeError;
@@ -97,11 +100,6 @@ impl Failure {
 }
 
 type Done<T = ()> = Result<T, Failure>;
-
-fn unix_ms() -> i64 {
-    let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-    elapsed.as_millis().try_into().unwrap_or(i64::MAX)
-}
 
 fn number<N: std::str::FromStr>(arg: &[u8]) -> Option<N> {
     str::from_utf8(arg).ok()?.parse().ok()

@@ -13,6 +13,8 @@ use crate::node::{Node, REPLY_MAX, info_field};
 /// A batch fits the sockets' buffers unless it is one command. So it is sent even if the server stops reading until
 /// its replies are taken.
 const BATCH_BYTES: usize = 64 << 10;
+/// About the most bytes of values that are asked for at a time.
+const REPLIES_BYTES: usize = 512 << 10;
 const RETRY_GAP: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// A full server may make room by compressing.
@@ -30,6 +32,8 @@ pub(super) struct Pipeline {
     database: u64,
     batch: Vec<u8>,
     batch_count: usize,
+    /// Of the replies to the batch.
+    expected_bytes: usize,
     replies: Vec<Value>,
     /// A wait for room was in vain, so there is no other.
     is_full: bool,
@@ -92,6 +96,7 @@ impl Pipeline {
             database: 0,
             batch: Vec::new(),
             batch_count: 0,
+            expected_bytes: 0,
             replies: Vec::new(),
             is_full: false,
             spent_on_idle_times: Some(Duration::ZERO),
@@ -124,9 +129,18 @@ impl Pipeline {
 
     /// The same for reading all keys, which must not change the order of eviction.
     pub(super) fn to_source(node: Node) -> Done<Self> {
-        let mut server = Self::to_all_keys(node)?;
-        server.call(&[b"CLIENT", b"NO-TOUCH", b"ON"], is_passing)?;
-        Ok(server)
+        Self::to_all_keys(node)?.touching_nothing()
+    }
+
+    /// The same for a Redis, which may be one node of a cluster.
+    pub(super) fn to_redis_source(node: Node) -> Done<Self> {
+        Self::new(node)?.touching_nothing()
+    }
+
+    /// Redis refuses that before 7.2.
+    fn touching_nothing(mut self) -> Done<Self> {
+        self.call(&[b"CLIENT", b"NO-TOUCH", b"ON"], is_passing)?;
+        Ok(self)
     }
 
     /// A new connection for reading from the same server.
@@ -139,7 +153,7 @@ impl Pipeline {
         let open = if self.is_fulmar {
             Self::to_source
         } else {
-            Self::new
+            Self::to_redis_source
         };
         open(self.node.another(address)?)
     }
@@ -252,7 +266,17 @@ impl Pipeline {
         Ok(())
     }
 
+    /// To be called before commands with about so long replies. A full Redis evicts keys for the replies that it has not sent yet.
+    pub(super) fn expect_reply(&mut self, bytes: usize) -> Done {
+        if self.expected_bytes + bytes > REPLIES_BYTES {
+            self.exchange()?;
+        }
+        self.expected_bytes += bytes;
+        Ok(())
+    }
+
     fn exchange(&mut self) -> Done {
+        self.expected_bytes = 0;
         self.node.send(&self.batch)?;
         self.batch.clear();
         for _ in 0..std::mem::take(&mut self.batch_count) {

@@ -124,7 +124,7 @@ impl Progress {
 
     fn text(&self, is_following: bool) -> String {
         if is_following {
-            let lags = &self.state().lags;
+            let State { lags, left_out, .. } = &*self.state();
             let lag = match lags.values().filter_map(|lag| lag.since).min() {
                 Some(since) => format!("{:.1} s", since.elapsed().as_secs_f64()),
                 None => format!(
@@ -134,7 +134,12 @@ impl Progress {
             };
             let keys: usize = lags.values().map(|lag| lag.keys_count).sum();
             let count = self.followed_count.load(Relaxed);
-            return format!("following: {count} writes, lag {lag}, {keys} keys to copy again");
+            let text = format!("following: {count} writes, lag {lag}, {keys} keys to copy again");
+            let missing = left_out.iter().filter(|(reason, _)| *reason != ONLY_FLAGS);
+            return match missing.map(|(_, (hashes, _))| hashes.len()).sum() {
+                0_usize => text,
+                count => format!("{text}, {count} left out"),
+            };
         }
         let read = self.read_count.load(Relaxed);
         let total = self.total_count.load(Relaxed).max(read).max(1);

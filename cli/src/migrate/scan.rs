@@ -13,8 +13,10 @@ use super::pipeline::{Pipeline, error_in, is_passing_or_unknown};
 use super::progress::{ONLY_FLAGS, Progress};
 use super::{Done, Failure, info_field, unix_ms};
 
-/// So many values are in memory at a time.
+/// So many values are in memory at a time,
 pub(super) const KEYS_PER_STEP: usize = 100;
+/// or fewer if they take more than this.
+const PIECE_BYTES: usize = 16 << 20;
 const DATABASES_MAX: u64 = 1_024;
 /// DUMP of a key of this size may delay its server, and takes much of its memory.
 pub(super) const LARGE_BYTES: usize = 1 << 20;
@@ -77,7 +79,10 @@ pub(super) fn copy(mut source: Pipeline, mut loader: Loader<'_>, progress: &Prog
     copy_libraries(&mut source, &mut loader, progress)?;
     refuse_swaps(&mut source, |source| {
         list(source, progress, |source, keys| {
-            loader.load_payloads(&dump(source, &keys, progress)?)
+            let sizes = sizes_of(source, &keys)?;
+            pieces(&keys, &sizes).try_for_each(|(keys, sizes)| {
+                loader.load_payloads(&dump(source, keys, sizes, progress)?)
+            })
         })
     })
 }
@@ -232,11 +237,14 @@ pub(super) fn leave_out_databases(first: u64, reason: &str, progress: &Progress)
     progress.leave_out(format!("database {first} and higher").as_bytes(), reason);
 }
 
-/// For each of the keys, whether it takes [`LARGE_BYTES`] or more.
-pub(super) fn are_large(server: &mut Pipeline, keys: &[Vec<u8>]) -> Done<Vec<bool>> {
-    (keys.iter()).try_for_each(|key| server.push(&[b"MEMORY", b"USAGE", key]))?;
-    let is_large = |reply| matches!(usize::from_redis_value(reply), Ok(LARGE_BYTES..));
-    Ok(server.finish()?.into_iter().map(is_large).collect())
+/// The memory that each of the keys takes; 0 if the server does not tell.
+pub(super) fn sizes_of<'k>(
+    server: &mut Pipeline,
+    keys: impl IntoIterator<Item = &'k Vec<u8>>,
+) -> Done<Vec<usize>> {
+    (keys.into_iter()).try_for_each(|key| server.push(&[b"MEMORY", b"USAGE", key]))?;
+    let size = |reply| usize::from_redis_value(reply).unwrap_or(0);
+    Ok(server.finish()?.into_iter().map(size).collect())
 }
 
 /// The keys' idle times in seconds, as far as the server tells them. A Fulmar without room for its age table takes very long for that.
@@ -266,48 +274,63 @@ fn idle_times(
         .collect())
 }
 
-/// Those of the keys that exist, with their payloads.
+/// Divides keys with their sizes into pieces whose values may be in memory together.
+pub(super) fn pieces<'k>(
+    mut keys: &'k [Vec<u8>],
+    mut sizes: &'k [usize],
+) -> impl Iterator<Item = (&'k [Vec<u8>], &'k [usize])> {
+    std::iter::from_fn(move || {
+        let mut sum = 0;
+        let fitting = sizes.iter().take_while(|&bytes| {
+            sum += bytes;
+            sum <= PIECE_BYTES
+        });
+        let count = fitting.count().max(1);
+        keys.split_off(..count).zip(sizes.split_off(..count))
+    })
+}
+
+/// Those of the keys that exist, with their payloads. Large ones are read one by one.
 pub(super) fn dump(
     server: &mut Pipeline,
     keys: &[Vec<u8>],
-    progress: &Progress,
-) -> Done<Vec<(Entry, Vec<u8>)>> {
-    let are_large = match server.is_fulmar {
-        true => are_large(server, keys)?,
-        false => vec![false; keys.len()],
-    };
-    dump_measured(server, keys, &are_large, progress)
-}
-
-/// The same, where it is known which are large. These are read one by one.
-pub(super) fn dump_measured(
-    server: &mut Pipeline,
-    keys: &[Vec<u8>],
-    are_large: &[bool],
+    sizes: &[usize],
     progress: &Progress,
 ) -> Done<Vec<(Entry, Vec<u8>)>> {
     // Before DUMP, which may count as a use.
     let idle_times = idle_times(server, keys, progress)?;
-    let are_apart = Vec::from_iter(are_large.iter().map(|&one| one && server.is_fulmar));
-    let asked_ms = unix_ms();
-    for (key, _) in keys
-        .iter()
+    let are_apart = Vec::from_iter(
+        sizes
+            .iter()
+            .map(|&bytes| bytes >= LARGE_BYTES && server.is_fulmar),
+    );
+    let mut asked = Vec::new();
+    for ((key, &bytes), _) in (keys.iter().zip(sizes))
         .zip(&are_apart)
         .filter(|(_, is_apart)| !**is_apart)
     {
+        server.expect_reply(bytes)?;
+        asked.push(unix_ms());
         server.push(&[b"PTTL", key])?;
         server.push(&[b"DUMP", key])?;
     }
     let (mut replies, mut values) = (server.finish()?.into_iter(), Vec::new());
+    let mut next_replies = (asked.into_iter()).map(|asked_ms| {
+        (
+            [(); 2].map(|()| replies.next().expect("two were sent")),
+            asked_ms,
+        )
+    });
     for ((key, idle_seconds), is_apart) in keys.iter().zip(idle_times).zip(are_apart) {
         let is_retried = |error: String| {
             is_passing_or_unknown(&error) || server.may_forward() && error.starts_with("OOM ")
         };
         let batched = (!is_apart)
-            .then(|| [(); 2].map(|()| replies.next().expect("two were sent")))
-            .filter(|both| !both.iter().filter_map(error_in).any(is_retried));
+            .then(|| next_replies.next())
+            .flatten()
+            .filter(|(both, _)| !both.iter().filter_map(error_in).any(is_retried));
         let (both, asked_ms) = match batched {
-            Some(both) => (both, asked_ms),
+            Some(dumped) => dumped,
             None => server.dump_large(key)?,
         };
         match both {

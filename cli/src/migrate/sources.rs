@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use redis::{FromRedisValue, Value};
 
-use super::pipeline::Pipeline;
+use super::pipeline::{Pipeline, is_passing_or_unknown};
 use super::progress::Progress;
 use super::{Done, Failure, info_field, scan};
 
@@ -71,6 +71,16 @@ impl Sources {
             }
             Ok(())
         }
+    }
+}
+
+/// Fails if a primary of a Redis Cluster is in the middle of moving a slot. A key that has moved may be in neither node's copy.
+pub(super) fn refuse_open_slots(mut primary: Pipeline) -> Done {
+    let reply = primary.call(&[b"CLUSTER", b"NODES"], is_passing_or_unknown)?;
+    let nodes = String::from_redis_value(reply).unwrap_or_default();
+    match nodes.contains("->-") || nodes.contains("-<-") {
+        true => Err(Failure::Other(RESHARDED.to_owned())),
+        false => Ok(()),
     }
 }
 

@@ -302,3 +302,7 @@ def from_a_cluster_to_a_cluster(context):
             require_same(want, state(target.nodes[2].port, False), f"the clusters, {flags}")
         report = tool(context, target.nodes[1].port, "export", f"{target.directory}/dump.rdb")
         require("exported 900 keys" in report, report)
+        giver, taker = owners[0], owners[-1]
+        giver.call("CLUSTER", "SETSLOT", 0, "MIGRATING", taker.call("CLUSTER", "MYID"))
+        report = tool(context, target.nodes[0].port, "import", "--from", f"redis://127.0.0.1:{taker.port}", exit_code=3)
+        require("resharding" in report, report)

@@ -264,3 +264,47 @@ def deletions_by_clients_are_told_from_expiry(context):
                     link.ok("DEL", number)
                     time.sleep(0.02)
             equal(follower.wait(30), int(deletes), f"{flags}: {follower.log_tail()}")
+
+
+@check(timeout=30, **ONCE)
+def a_scan_evicts_nothing_at_a_nearly_full_source(context):
+    flags = "--maxmemory", "50mb", "--maxmemory-policy", "allkeys-lru"
+    with peer(referees(context)[-1], tempfile.mkdtemp(), *flags) as source, context.serve() as server:
+        for number in range(140):
+            source.link.ok("SET", number, os.urandom(250_000))
+        source.link.ok("RESTORE", 0, 0, source.link.ok("DUMP", 0), "REPLACE", "IDLETIME", 5_000)
+        tool(context, server.port, "import", "--from", f"redis://127.0.0.1:{source.port}", "--scan")
+        require(source.link.ok("OBJECT", "IDLETIME", 0) >= 5_000 or not source.has_field_ttls, "the import counts as a use")
+        equal([source.link.ok("DBSIZE"), len(state(server.port))], [140, 140], "the numbers of keys")
+
+
+@check(timeout=30, **ONCE)
+def a_hash_whose_first_parts_have_expired(context):
+    with context.serve() as source, context.serve() as server, Connection(source.port) as link:
+        fields = range(600)
+        for key in "abc":
+            link.ok("HSET", key, "kept", 1, *(word for field in fields for word in (field, os.urandom(1_000))))
+            link.ok("HPEXPIRE", key, 1_500, "FIELDS", len(fields), *fields)
+        tool(context, source.port, "export", path := f"{server.directory}/dump.rdb", "--format", "redis-7.4")
+        wait_until(lambda: link.ok("HLEN", "c") == 1, 10, "the fields have expired")
+        require("imported 3 keys" in tool(context, server.port, "import", path, "--rate", "1MiB"), "a wrong count")
+        require_same(state(source.port), state(server.port), "after the import")
+
+
+@check(timeout=60, **ONCE)
+def writes_that_are_replayed_in_another_form(context):
+    """Trimming with LIMIT is logged in a form that clients may not send, and a search with ANY finds other places in Fulmar."""
+    with peer(referees(context)[-1], folder := tempfile.mkdtemp(), "--appendonly", "yes", "--appendfsync", "no") as source:
+        with context.serve() as server:
+            follower = following(context, source.port, server.port)
+            wait_until(lambda: is_following(follower), 30, "it follows")
+            send_all(source.link, (("XADD", "stream", "MAXLEN", "~", 150, "LIMIT", 500, "*", "LIMIT", number) for number in range(400)))
+            source.link.call("XADD", "stream", "IDMP", "producer", "token", "*", "name", "value")
+            source.link.ok("GEOADD", "places", *(word for number in range(300) for word in (13 + number % 17 / 9, 37 + number / 150, number)))
+            source.link.ok("GEOSEARCHSTORE", "some", "places", "FROMLONLAT", 14, 38, "BYRADIUS", 60, "km", "COUNT", 20, "ANY")
+            switch(follower)
+            require_same(state(source.port), state(server.port), "after following")
+        source.link.ok("DEL", "some")
+        with context.serve() as server:
+            tool(context, server.port, "import", folder)
+            require_same(state(source.port), state(server.port), "from the append-only file")

@@ -23,6 +23,18 @@ pub fn needs_commands(payload: &[u8]) -> bool {
     }
 }
 
+/// The Unix time in milliseconds at which all elements of a payload have expired; `None` if some never do.
+pub fn last_deadline(payload: &[u8]) -> Option<i64> {
+    let timed = Some(payload).filter(|payload| super::is_timed_hash(payload))?;
+    let ((form, mut input), mut last) = (open(timed, &mut AtOnce).ok()?, Some(0));
+    for_each_timed_field(form, &mut input, &mut |_, _| Ok(()), |_, _, unix_ms| {
+        last = last.filter(|_| unix_ms > 0).map(|ms| unix_ms.max(ms));
+        Ok(())
+    })
+    .ok()?;
+    last
+}
+
 /// Calls `send` with the commands that make such a value at a key that does not exist.
 ///
 /// # Errors

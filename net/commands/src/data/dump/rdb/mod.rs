@@ -14,7 +14,7 @@ mod writer;
 
 use std::io;
 
-pub use self::commands::{as_commands, needs_commands};
+pub use self::commands::{as_commands, last_deadline, needs_commands};
 pub use self::reader::{read, read_libraries, read_payload};
 pub use self::values::{is_stream, is_string, is_timed_hash};
 pub use self::writer::{Dialect, Writer, Written};
