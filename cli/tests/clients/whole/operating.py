@@ -223,9 +223,10 @@ def a_loading_node_knows_the_changed_layout(context):
         node.flags["snapshot_dir"] = folder
         cluster.start()
         cluster.operator("layout", "whole")
-        node.call("SET", "key", 1)
+        # A core answers only between two reads of the snapshot, so that has many blocks.
+        node.call("MSET", "key", 1, *(word for number in range(20) for word in (number, os.urandom(70_000))))
         node.terminate()
-        node.wrapper = delayed(folder, "pread64", 200_000)
+        node.wrapper = delayed(folder, "pread64", 50_000)
         node.start()
         equal((node.call("SELECT", 3), node.info("persistence")["loading"]), (b"OK", "1"), "SELECT, and whether it loads")
         wait_until(lambda: node.call("GET", "key") == b"1", 15, "it has loaded")
