@@ -353,3 +353,14 @@ def bitop_evicts_no_operand_for_its_buffer(context):
             pipeline(link, [("SETBIT", key, bit, 1), ("EXPIRE", key, 100)])
         pipeline(link, [("BITOP", "OR", "to", "a", "b")])
         require(link.ok("BITCOUNT", "to") == 2, "an operand has counted as empty")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def bitop_is_refused_if_only_its_operands_could_make_room(context):
+    with context.serve(max_memory="96MiB", eviction="volatile-ttl") as server, Connection(server.port) as link:
+        pipeline(link, [("SETBIT", "a", 14 << 23, 1), ("SETBIT", "b", 13 << 23, 1)])
+        for number in range(900):
+            link.call("SET", number, os.urandom(100_000))
+        link.ok("DEL", *range(20))
+        *before, reply, count = pipeline(link, [("EXPIRE", "a", 100), ("EXPIRE", "b", 100), ("BITOP", "OR", "to", "a", "b"), ("BITCOUNT", "to")])
+        require(before == [1, 1] and (str(reply)[:3] == "OOM" or count == 2), f"an operand has counted as empty: {before}, {reply}, {count}")
