@@ -64,6 +64,11 @@ impl Share {
         !self.eviction.unwrap_or(general).may_lose(false)
     }
 
+    /// Whether writes to it can fail because of its maximum.
+    pub fn may_refuse(&self, general: Eviction) -> bool {
+        self.bytes_max < usize::MAX && self.keeps_items(general)
+    }
+
     /// The most that it has while its victims wait for flash.
     pub fn overdrawn_bytes_max(&self) -> usize {
         self.bytes_max.saturating_mul(2)

@@ -80,18 +80,13 @@ impl Cache {
         match self.relocation {
             // A sweep needs the lists to grow only at their heads, and a walk over the pages loses the items' order.
             Some(Relocation::Due | Relocation::InLists) => {
-                self.sweep.is_none() || self.may_refuse_by_size()
+                // But the size of a share that can refuse writes must be right soon.
+                let general = self.config.eviction;
+                self.sweep.is_none() || self.shares.iter().any(|(_, one)| one.may_refuse(general))
             }
             Some(Relocation::InPages { .. }) => true,
             Some(Relocation::Resting) | None => false,
         }
-    }
-
-    /// Whether writes can fail because of a share's size, which must then be right soon.
-    fn may_refuse_by_size(&self) -> bool {
-        (self.shares.iter()).any(|(_, share)| {
-            share.bytes_max < usize::MAX && share.keeps_items(self.config.eviction)
-        })
     }
 
     /// A chunk, with its age if that is known. `None` need not be the end.

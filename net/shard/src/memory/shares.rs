@@ -104,7 +104,7 @@ impl Budget {
             .collect();
         division.confirmed.store(confirmed.0, Relaxed);
         let refusing: ShareSet = keeping
-            .filter(|(_, share)| share.bytes_max < usize::MAX)
+            .filter(|(_, share)| share.may_refuse(eviction))
             .map(|(id, _)| id)
             .collect();
         division.refusing.store(refusing.0, Relaxed);
