@@ -1,6 +1,7 @@
 //! What a write says about the key's values in other copies, in case these have parted from this one.
 
 use fulmar_cluster::Range;
+use fulmar_cluster::replication::limits::KEY_BYTES_MAX;
 use fulmar_cluster::replication::{KeyChange, Scope};
 use fulmar_engine::{Cache, Database, Expiry, Key, Time};
 
@@ -150,14 +151,15 @@ impl Shard {
     /// The keys of `key`'s range that match these patterns are about to be deleted.
     pub(crate) fn track_patterns(&mut self, key: &Key<'_>, patterns: &crate::Patterns, now: Now) {
         if let Some(replica) = &mut self.replica {
-            let change = KeyChange::new(Scope::Pattern, key.database().0, patterns.as_bytes());
-            replica.replication.track(range_of(key), change, true);
-            replica.replication.log_sweep(
-                range_of(key),
-                change,
-                replica.labels.of(key.database()),
-                now.cluster_time(),
-            );
+            let (range, database) = (range_of(key), key.database());
+            let change = KeyChange::new(Scope::Pattern, database.0, patterns.as_bytes());
+            replica.replication.track(range, change, true);
+            // An entry of the log is no longer than a key.
+            for part in patterns.parts(KEY_BYTES_MAX) {
+                let change = KeyChange::new(Scope::Pattern, database.0, part.as_bytes());
+                let label = replica.labels.of(database);
+                (replica.replication).log_sweep(range, change, label, now.cluster_time());
+            }
         }
     }
 }

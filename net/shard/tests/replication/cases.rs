@@ -1187,3 +1187,24 @@ fn an_earlier_command_does_not_stand_for_a_write_that_finds_nothing() {
     world.settle();
     assert_eq!(world.value(1, b"{a}2"), None);
 }
+
+#[test]
+fn a_deletion_by_long_patterns_reaches_the_keys_that_only_the_replica_has() {
+    let mut world = pair(ROOMY);
+    let keys: [&[u8]; 3] = [b"{a}first", b"{a}last", b"{a}denied"];
+    keys.iter()
+        .for_each(|key| _ = world.run(0, &[b"SET", key, b"old"]));
+    world.settle();
+    keys.iter().for_each(|key| world.evict(0, key));
+    let others = Vec::from_iter((0..2_000).map(|number| format!("{number:020}")));
+    let mut step: Vec<&[u8]> = vec![
+        b"CLUSTER", b"DELSTEP", b"{a}", b"0", b"100", b"DELETE", b"{a}*", keys[0],
+    ];
+    step.extend(others.iter().map(String::as_bytes).chain([keys[1]]));
+    world.run(0, &step);
+    world.settle();
+    assert_eq!(
+        keys.map(|key| world.value(1, key).is_some()),
+        [false, false, true]
+    );
+}
