@@ -91,6 +91,15 @@ def an_open_sentinel_answers_only_its_questions(context):
         equal(link.ok("PING"), [b"pong", b""], "what a listener gets next")
 
 
+@check(timeout=30, **ONCE)
+def an_application_cannot_announce_a_new_master(context):
+    port = free_port()
+    with context.serve(sentinel_port=port) as server, Connection(port) as link, Connection(server.port) as main:
+        link.ok("SUBSCRIBE", "+switch-master")
+        equal(main.ok("PUBLISH", "+switch-master", "mymaster 127.0.0.1 1 127.0.0.1 2"), 0, "its receivers")
+        equal(link.ok("PING"), [b"pong", b""], "what a listener gets next")
+
+
 @check(timeout=120, **ONCE)
 def tls_clients_are_given_tls_ports(context):
     """With and without a plaintext port, and TLS between the nodes."""

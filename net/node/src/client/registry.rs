@@ -414,6 +414,10 @@ impl Entry {
         self.is_sentinel_guest.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn is_at_sentinel(&self) -> bool {
+        lock(&self.state).is_at_sentinel
+    }
+
     pub(crate) fn is_at(&self, endpoint: Endpoint) -> bool {
         self.endpoint.load(Ordering::Relaxed) == endpoint.number()
     }

@@ -91,6 +91,8 @@ pub(crate) struct ClientState {
     /// Its user.
     pub user: Arc<User>,
     pub login: Login,
+    /// It is at a port that only Sentinel clients use.
+    pub is_at_sentinel: bool,
     /// It may ask what clients ask a Sentinel, even if it has not logged in.
     pub is_at_open_sentinel: bool,
     /// What it has announced by REPLCONF that its SYNC is for.
@@ -144,6 +146,7 @@ impl ClientState {
             last_command: None,
             login: Login::of_new_client(&user),
             user,
+            is_at_sentinel: false,
             is_at_open_sentinel: false,
             backup: None,
             replying: Replying::On,

@@ -157,8 +157,8 @@ impl Client {
             _ => Endpoint::Primary,
         };
         state.is_cluster_client = matches!(service, Service::ClusterClient | Service::Core);
-        state.is_at_open_sentinel =
-            process.config.is_sentinel_open && is_sentinel_for(&state, process);
+        state.is_at_sentinel = is_sentinel_for(&state, process);
+        state.is_at_open_sentinel = process.config.is_sentinel_open && state.is_at_sentinel;
         registration.publish_client(&state);
         let origin = match service {
             Service::Operator => Origin::Operator,

@@ -169,8 +169,11 @@ impl PubSub {
         message: &Publication<'_>,
         is_meant: impl Fn(&Registration) -> bool,
     ) -> usize {
+        // Sentinel clients would take it for an event, and might switch to any address.
+        let looks_like_event = matches!(message.channel, [b'+' | b'-', ..]);
         self.deliver(pushes, message, |client| {
-            !client.is_sentinel_guest() && is_meant(client)
+            !(client.is_sentinel_guest() || looks_like_event && client.is_at_sentinel())
+                && is_meant(client)
         })
     }
 
