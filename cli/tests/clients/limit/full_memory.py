@@ -364,3 +364,15 @@ def bitop_is_refused_if_only_its_operands_could_make_room(context):
         link.ok("DEL", *range(20))
         *before, reply, count = pipeline(link, [("EXPIRE", "a", 100), ("EXPIRE", "b", 100), ("BITOP", "OR", "to", "a", "b"), ("BITCOUNT", "to")])
         require(before == [1, 1] and (str(reply)[:3] == "OOM" or count == 2), f"an operand has counted as empty: {before}, {reply}, {count}")
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_million_arguments_stay_within_the_limit(context):
+    for command in (("PUNSUBSCRIBE", *[""] * 1_000_000), ("ZUNION", 1_000_000, *"z" * 1_000_000), ("ACL", "SETUSER", "u", *["()"] * 1_000_000),
+                    ("XREAD", "STREAMS", *"s" * 500_000, *"0" * 500_000)):
+        with context.serve(max_memory="64MiB", compression="off") as server, Connection(server.port, 60) as link:
+            fill(link, 70 << 20)
+            pipeline(link, [("ZADD", "z", 1, "a"), ("XADD", "s", "*", "a", 1)])
+            reply, peak = link.call(*command), status_field(server.pid, "VmHWM")
+            context.note(f"{command[0]}: {str(reply)[:20]}, {peak >> 20} MiB")
+            require(peak < (64 << 20) + server.base_bytes, f"{command[0]}: {str(reply)[:40]}, {peak >> 20} MiB")

@@ -30,6 +30,9 @@ pub use collections::algebra::foreign::Combination;
 pub use databases::{ScanOptions, listed_pattern, scan_cursor};
 pub use dump::{decode_library_record, dump_libraries, rdb, restore_libraries};
 
+use crate::Call;
+use crate::table::declare::Replied;
+
 /// Whether an option is among these arguments.
 fn has_word(args: &[&[u8]], option: &str) -> bool {
     args.iter()
@@ -38,3 +41,11 @@ fn has_word(args: &[&[u8]], option: &str) -> bool {
 
 /// A command's buffer may be so long without reserving its memory.
 const UNRESERVED_BYTES: usize = 1 << 20;
+
+/// Reserves what a command keeps about each of its keys, if they are very many.
+fn reserve_per_key(call: &mut Call<'_>, keys_count: usize, bytes_each: usize) -> Replied {
+    match keys_count * bytes_each {
+        ..=UNRESERVED_BYTES => Ok(()),
+        bytes => call.keys.reserve(bytes),
+    }
+}

@@ -8,6 +8,8 @@ use crate::client::state::{ClientState, Subscriptions};
 
 /// What a client may subscribe to even while the buffers of others are large.
 const SUBSCRIPTIONS_FREE_BYTES: usize = 1 << 10;
+/// About what the reply for each name takes beside that name.
+const CONFIRMATION_BYTES: usize = 40;
 
 impl NodeHandle<'_, '_> {
     pub(super) fn answer_pubsub(
@@ -32,6 +34,8 @@ impl NodeHandle<'_, '_> {
                 }
             }
             (PubSubCommand::Unsubscribe { kind, names }, Some(registration)) => {
+                let bytes = names.iter().map(|name| name.len() + CONFIRMATION_BYTES);
+                super::require_reply_room(bytes.sum(), process)?;
                 let client = (&registration, client);
                 process
                     .pubsub

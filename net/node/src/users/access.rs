@@ -29,6 +29,10 @@ const SEEN_PASSWORD_NAME: &str = "password.seen";
 const LINE_BYTES_MAX: usize = 1_000_000;
 /// A user may grow by so much even on a full node, so that its passwords can always be changed.
 const SMALL_EDIT_BYTES: usize = 128;
+/// The least that a selector takes.
+const SELECTOR_BYTES: usize = 128;
+/// So many are built without asking for room, since they may only replace others.
+const UNASKED_SELECTORS: usize = 4_096;
 
 pub(crate) struct Access {
     host: Arc<dyn Host>,
@@ -196,6 +200,9 @@ impl Access {
             _ => None,
         });
         let grants_configured = granted.any(|one| Some(one) == self.configured);
+        // A user is built before it is measured.
+        let selectors = rules.iter().filter(|rule| rule.starts_with(b"("));
+        self.require_bytes(selectors.skip(UNASKED_SELECTORS).count() * SELECTOR_BYTES)?;
         self.update(|before, users| {
             users.set(name, rules)?;
             if let Some(user) = users.get(name) {
@@ -216,10 +223,11 @@ impl Access {
 
     fn require_room(&self, user: &User, before: &Users) -> Result<(), CommandError> {
         let old_bytes = before.get(user.name()).map_or(0, |old| old.heap_bytes());
-        let (more, charge) = (
-            user.heap_bytes().saturating_sub(old_bytes),
-            lock(&self.charge),
-        );
+        self.require_bytes(user.heap_bytes().saturating_sub(old_bytes))
+    }
+
+    fn require_bytes(&self, more: usize) -> Result<(), CommandError> {
+        let charge = lock(&self.charge);
         match more <= SMALL_EDIT_BYTES || charge.fits(charge.bytes() + more) {
             true => Ok(()),
             false => Err(CommandError::OutOfMemory),

@@ -17,8 +17,11 @@ use super::reply::Shown;
 use super::score::score;
 use super::*;
 use crate::arguments::is;
+use crate::data::reserve_per_key;
 use crate::data::steps::Pause;
 
+/// About what a command keeps about each operand: its weight, its size and its lock.
+const OPERAND_BYTES: usize = 64;
 const SOURCES: &[&str] = &["RO", "access"];
 const TARGET: KeySpec = KeySpec::at(1, &["OW", "update"]);
 const LISTED: Keys = Keys::Combined(KeySpec::range(1, -1, 1, SOURCES));
@@ -384,6 +387,7 @@ fn subtract_short(
 
 fn execute(call: &mut Call<'_>) -> Replied {
     let mut algebra = Algebra::new(call.name, call.args)?;
+    reserve_per_key(call, algebra.keys.len(), OPERAND_BYTES)?;
     let (count, result) = algebra.compute(&mut Stored {
         purpose: Purpose::work_if(!matches!(algebra.output, Output::Reply(_))),
         keyspace: &mut call.keys,

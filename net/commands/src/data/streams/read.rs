@@ -13,6 +13,7 @@ use super::entry::Entry;
 use super::steps::{self, LOOKUP_WORK};
 use super::stream::Located;
 use super::*;
+use crate::data::reserve_per_key;
 use crate::data::steps::Pause;
 use crate::table::{Blocking, Division};
 
@@ -450,6 +451,11 @@ impl<'a> Read<'a> {
 
     /// Replies if a stream has something. Otherwise returns the ids that its next attempt must use.
     fn attempt(&self, call: &mut Call<'_>) -> Parsed<Option<String>> {
+        reserve_per_key(
+            call,
+            self.keys.len(),
+            size_of::<(Option<Id>, &[u8], Part)>(),
+        )?;
         let now_ms = now_ms(call);
         let starts =
             (self.keys.iter().zip(self.ids)).map(|(key, text)| self.start(call, key, text));
