@@ -1190,7 +1190,9 @@ fn an_earlier_command_does_not_stand_for_a_write_that_finds_nothing() {
 
 #[test]
 fn a_deletion_by_long_patterns_reaches_the_keys_that_only_the_replica_has() {
-    let mut world = pair(ROOMY);
+    let mut sizes = ROOMY;
+    sizes.limits.changed_keys_bytes_max = 1 << 20;
+    let mut world = pair(sizes);
     let keys: [&[u8]; 3] = [b"{a}first", b"{a}last", b"{a}denied"];
     keys.iter()
         .for_each(|key| _ = world.run(0, &[b"SET", key, b"old"]));
