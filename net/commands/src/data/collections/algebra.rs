@@ -163,6 +163,7 @@ struct Algebra<'a> {
     output: Output,
     keys: &'a [&'a [u8]],
     options: &'a [&'a [u8]],
+    /// Empty if all are 1.
     weights: Vec<f64>,
     aggregate: fn(f64, f64) -> f64,
 }
@@ -215,7 +216,7 @@ impl<'a> Algebra<'a> {
             output,
             keys,
             options,
-            weights: vec![1.0; keys.len()],
+            weights: Vec::new(),
             aggregate: sum,
         };
         if kind == Set {
@@ -294,9 +295,10 @@ impl<'a> Algebra<'a> {
         sizes: &[(usize, usize)],
         ranks: Range<usize>,
     ) -> Parsed<Members> {
-        let (weights, aggregate) = (&self.weights, self.aggregate);
+        let weight = |index: usize| self.weights.get(index).copied().unwrap_or(1.0);
+        let aggregate = self.aggregate;
         let mut result = Members::default();
-        operands.copy(sizes[0].0, (ranks, weights[sizes[0].0]), &mut result)?;
+        operands.copy(sizes[0].0, (ranks, weight(sizes[0].0)), &mut result)?;
         let mut united_bytes_max = UNITED_BYTES_MIN.max(3 * result.heap_bytes());
         let done_len = match self.operation {
             Operation::Difference => subtract_short(&mut result, operands, &sizes[1..])?,
@@ -317,12 +319,12 @@ impl<'a> Algebra<'a> {
                         united_bytes_max = UNITED_BYTES_MIN
                             .max(result.heap_bytes() * if has_paid { 3 } else { 8 });
                     }
-                    operands.copy(index, (0..len, weights[index]), &mut result)?;
+                    operands.copy(index, (0..len, weight(index)), &mut result)?;
                     continue;
                 }
                 Operation::Intersection => {
                     operands.compare(index, &mut result, |score, other| {
-                        other.map_or(f64::NAN, |other| aggregate(score, other * weights[index]))
+                        other.map_or(f64::NAN, |other| aggregate(score, other * weight(index)))
                     })?;
                 }
                 Operation::Difference => operands.compare(index, &mut result, |score, other| {
