@@ -149,6 +149,18 @@ impl Budget {
         pages_max: usize,
         held: &mut dyn Held,
     ) -> Result<(), Shortage> {
+        self.make_room_in_order(may_give, Cache::is_calm, wanted, pages_max, held)
+    }
+
+    /// The same, but a shard that `goes_first` gives its items before others give older ones.
+    pub(crate) fn make_room_in_order(
+        &self,
+        may_give: &dyn Fn(&Cache) -> bool,
+        goes_first: fn(&Cache) -> bool,
+        wanted: isize,
+        pages_max: usize,
+        held: &mut dyn Held,
+    ) -> Result<(), Shortage> {
         let lacking = || (wanted - self.available()).max(0).unsigned_abs();
         let take_free = |cache: &mut Cache| self.take_free(cache, lacking());
         // A page of stubs stands for megabytes on flash, so it is not given up for buffers that come and go.
@@ -164,11 +176,14 @@ impl Budget {
                 // The command that holds it has begun under its rules, and may need the room.
                 let is_held = held.engine(place).is_some();
                 self.with(place, held, |cache| {
-                    let is_calm = cache.is_calm();
-                    self.are_calm[place].store(is_calm, Relaxed);
+                    self.are_calm[place].store(cache.is_calm(), Relaxed);
                     if may_give(cache) && (is_held || self.has_current_rules(cache)) {
                         has_taken |= take_free(cache);
-                        let rank = (!cache.has_only_stubs(), is_calm, cache.oldest_idle_bytes());
+                        let rank = (
+                            !cache.has_only_stubs(),
+                            goes_first(cache),
+                            cache.oldest_idle_bytes(),
+                        );
                         by_age.push((rank, place));
                     }
                 });

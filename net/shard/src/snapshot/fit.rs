@@ -263,6 +263,8 @@ impl Budget {
                 }
             });
         }
-        self.make_room(wanted, usize::MAX, &mut ()) != Err(Shortage::Busy)
+        // By age alone: a shard that has finished loading is calm, but its items are no older for that.
+        self.make_room_in_order(&|_| true, |_| true, wanted, usize::MAX, &mut ())
+            != Err(Shortage::Busy)
     }
 }
