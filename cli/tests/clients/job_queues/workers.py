@@ -71,8 +71,11 @@ def adding(queues, count, spoiled_max=0):
     """Gives each queue jobs meanwhile, and then waits until they are done."""
     with concurrent.futures.ThreadPoolExecutor(len(queues)) as pool:
         results = pool.map(lambda one: one.add(count), queues)
-        yield
-        list(results)
+        try:
+            yield
+        finally:
+            # If a producer has failed, that is why the workers were idle.
+            list(results)
     for one in queues:
         one.finish(spoiled_max)
 
