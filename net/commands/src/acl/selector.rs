@@ -95,6 +95,10 @@ impl Selector {
         if !self.commands.allow(spec, args) {
             return Err(Denied::Command);
         }
+        // Its sender chooses the patterns of the keys that it deletes.
+        if spec.id == CommandId::CLUSTER_DELSTEP && !self.deletable().any(|one| one == b"*") {
+            return Err(Denied::Key(2));
+        }
         if !self.keys.are_all {
             let reads_all =
                 |(pattern, rights): &(Box<[u8]>, u8)| **pattern == *b"*" && rights & READ != 0;

@@ -3,6 +3,7 @@
 //! Redis measures shares of CPU time and bytes, after it was told to start. Here all commands are always
 //! measured, in accesses a second.
 
+use fulmar_commands::acl::User;
 use fulmar_protocol::ReplySink;
 use fulmar_shard::{HotKey, hot_key_sample_gap};
 
@@ -17,9 +18,9 @@ const LISTS: [List; 2] = [
 ];
 
 /// HOTKEYS GET.
-pub(super) fn get(node: &mut NodeHandle<'_, '_>, reply: &mut dyn ReplySink) {
+pub(super) fn get(user: &User, node: &mut NodeHandle<'_, '_>, reply: &mut dyn ReplySink) {
     let (threshold, copy_ms) = (node.config().hot_key_rps, node.config().hot_copy_ms);
-    let stats = node.stats();
+    let stats = node.stats_for(user);
     reply.map(4 + LISTS.len());
     for (name, number) in [
         ("tracking-active", u32::from(threshold > 0)),

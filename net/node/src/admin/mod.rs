@@ -182,7 +182,7 @@ fn answer(
         ConnectionCommand::Job | ConnectionCommand::WriteId(_) => {
             return Err(CommandError::Other("this command is only for clients"));
         }
-        ConnectionCommand::HotKeysGet => hot_keys::get(node, reply),
+        ConnectionCommand::HotKeysGet => hot_keys::get(&client.user, node, reply),
         ConnectionCommand::MemoryStats => memory::reply_memory_stats(node, reply),
         ConnectionCommand::Latency(command) => slow_log::answer_latency(command, node, reply),
         ConnectionCommand::Slowlog(command) => slow_log::answer_slowlog(command, node, reply),
@@ -216,7 +216,7 @@ fn answer(
                 sentinel: sentinel::is_sentinel_for(client, node.process())
                     .then(|| sentinel::instances(client, node)),
                 config: node.config_for(client),
-                stats: node.stats(),
+                stats: node.stats_for(&client.user),
                 cluster: node.cluster(),
                 now,
             };

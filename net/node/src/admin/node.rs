@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use fulmar_cluster::ShardIndex;
+use fulmar_commands::acl::User;
 use fulmar_commands::server::FunctionCommand;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::Shard;
@@ -79,6 +80,13 @@ impl<'v, 'n> NodeHandle<'v, 'n> {
             }
         }
         node_stats(self.process())
+    }
+
+    /// The same, without the hot keys that a user may not read.
+    pub(super) fn stats_for(&mut self, user: &User) -> NodeStats {
+        let mut stats = self.stats();
+        stats.shards.hot_keys.retain(|hot| user.may_read(&hot.key));
+        stats
     }
 
     pub(super) fn answer_function(
