@@ -410,6 +410,19 @@ def hot_keys(context):
             for link in links:
                 link.send(encode("GET", "color") + encode("MGET", "cold", "color"))
             equal({link.frame() for link in links for _ in range(2)}, {NO_KEY})
+        shown = [links[0].ok("HOTKEYS", "GET"), links[0].ok("INFO", "hotkeys")]
+        require("color" not in str(shown), f"the name of a key that the user may not read: {shown}")
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def an_internal_deletion_needs_the_right_to_delete_all_keys(context):
+    with context.serve() as server, Connection(server.port) as judge, Connection(server.port) as link:
+        judge.ok("SET", "bank", "1")
+        for rules, is_allowed in (("~shop:* +@all", False), ("~* +@all -@write", False), ("~* +@all", True)):
+            judge.ok("ACL", "SETUSER", "ann", "reset", "on", "nopass", *rules.split())
+            link.ok("AUTH", "ann", "")
+            reply = link.call("CLUSTER", "DELSTEP", "shop:{bank}", 0, 256, "DELETE", "*", "*")
+            equal("NOPERM" not in str(reply), is_allowed, f"{rules}: {reply}")
 
 
 # ---- files
@@ -588,6 +601,26 @@ def over_http(context):
         equal(curl(f"{url}/k")[0], 401, "without a name")
         for path in ("/-/healthz", "/-/readyz"):
             equal(curl(url + path)[0], 200, path)
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def changes_apply_to_http_requests_under_way(context):
+    user = b"Host: localhost\r\nAuthorization: Bearer ann:pw\r\n"
+    for change, is_allowed in ((("DELUSER", "ann"), False), (("SETUSER", "ann", "resetkeys"), False), (("SETUSER", "ann", ">more"), True)):
+        with (context.serve() as server, Connection(server.port) as judge,
+              Connection(server.http_port) as writer, Connection(server.http_port) as reader):
+            judge.ok("ACL", "SETUSER", "ann", "on", ">pw", "~*", "+@all")
+            judge.ok("GUARD", "locked", "LOCK", 60_000)
+            writer.send(b"PUT /late HTTP/1.1\r\n" + user + b"Content-Type: application/octet-stream\r\n"
+                        b"Content-Length: 2\r\nExpect: 100-continue\r\n\r\n")
+            equal(writer.take(25), b"HTTP/1.1 100 Continue\r\n\r\n")
+            reader.send(b"GET /locked?wait=60 HTTP/1.1\r\n" + user + b"Cache-Control: stale-while-revalidate=1\r\n\r\n")
+            wait_until(lambda: b"blocked_clients:1" in judge.ok("INFO", "clients"), 10, "the reader waits")
+            judge.ok("ACL", *change)
+            judge.ok("SET", "locked", "secret")
+            writer.send(b"ab")
+            equal((writer.take(12), judge.ok("EXISTS", "late")), (b"HTTP/1.1 204", 1) if is_allowed else (b"HTTP/1.1 403", 0), change)
+            equal(closed(reader), not is_allowed, change)
 
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")

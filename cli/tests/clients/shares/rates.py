@@ -35,11 +35,11 @@ def all_connections_and_protocols_count(context):
                 for start in range(0, len(commands), step):
                     require(not any(reply.startswith(b"-") for reply in frames(link, commands[start:start + step])), "a command was refused")
 
-        def by_http():
+        def by_http(path="/count", expected=b"1000"):
             link = http.client.HTTPConnection("127.0.0.1", server.http_port)
             for _ in range(50):
-                link.request("GET", "/count", headers={"Authorization": f"Basic {base64.b64encode(b'app:any').decode()}"})
-                require(b"1000" in link.getresponse().read(), "the count over HTTP")
+                link.request("GET", path, headers={"Authorization": f"Basic {base64.b64encode(b'app:any').decode()}"})
+                require(expected in link.getresponse().read(), f"{path} over HTTP")
 
         def by_memcached():
             with Connection(memcached_port) as link:
@@ -51,6 +51,7 @@ def all_connections_and_protocols_count(context):
         admin.ok("ACL", "SETUSER", "app", "commands-per-second=50", "bytes-per-second=2mb")
         require(b" commands-per-second=50 bytes-per-second=2097152 " in admin.ok("ACL", "LIST")[0], "the rates are not listed")
         takes(context, 1, "HTTP", by_http)
+        takes(context, 1, "a page", lambda: by_http("/-/prefixes", b"count"))
         takes(context, 1, "long values", lambda: by_resp([("SET", "long", bytes(100_000))] * 21, 21))
         takes(context, 1, "long replies", lambda: by_resp([("GET", "long")] * 20, 1))
         admin.ok("ACL", "SETUSER", "default", "commands-per-second=50")

@@ -438,8 +438,10 @@ impl Connection {
 
     /// Closes the connection if its client's user was deleted. A transaction that has done so itself still gets its reply.
     pub(crate) fn renew_user(&mut self, dispatcher: &Dispatcher<'_>) {
-        if let Session::Http(session) = &mut self.session {
-            session.renew_users(dispatcher);
+        if let Session::Http(session) = &mut self.session
+            && !session.renew_users(dispatcher)
+        {
+            return self.abort();
         }
         let is_replying = self.output.awaits_replies();
         if (self.session.client_mut()).is_some_and(|client| {

@@ -104,16 +104,23 @@ impl Client {
         }
     }
 
-    /// Its next requests count for the user with this name, which is empty if no user has rates.
-    pub(crate) fn charge_to(&mut self, name: &[u8], dispatcher: &Dispatcher<'_>) {
-        if !name.is_empty() || self.checks.has_rates {
+    /// Its next requests count for the user with this name; `None` if no user has rates.
+    pub(crate) fn charge_to(&mut self, name: Option<&[u8]>, dispatcher: &Dispatcher<'_>) {
+        if name.is_some() || self.checks.has_rates {
             let users = dispatcher.process().access.users();
-            self.state.user = users
-                .get(name)
-                .unwrap_or_else(|| users.default_user())
-                .clone();
+            let user = name.and_then(|name| users.get(name));
+            self.state.user = user.unwrap_or_else(|| users.default_user()).clone();
             self.restrict(dispatcher);
         }
+    }
+
+    /// Counts a request for a page as a command. Returns whether it may have to wait for its turn.
+    pub(crate) fn charge_page(&mut self, context: &mut Context<'_, '_>) -> bool {
+        if self.checks.has_rates {
+            context.output.is_metered = true;
+            self.draw_turn(0, context.dispatcher);
+        }
+        self.checks.has_rates
     }
 
     /// Holds a request back until its turn.
@@ -134,7 +141,7 @@ impl Client {
         self.await_turn(context)
     }
 
-    fn await_turn(&self, context: &mut Context<'_, '_>) -> Attempt {
+    pub(crate) fn await_turn(&self, context: &mut Context<'_, '_>) -> Attempt {
         match self
             .meter
             .turn

@@ -1,10 +1,11 @@
 //! An HTTP connection. Requests on keys become commands; pages are answered here.
 
 use fulmar_cluster::FormatLevel;
+use fulmar_commands::acl::Credentials;
 use fulmar_engine::Time;
 use fulmar_protocol::command::{Argv, StagedArgument};
 use fulmar_protocol::http::{
-    CONTINUE, Decoded, Decoder, Encoder, ReplyForm, Request, RequestError, Status,
+    CONTINUE, Decoded, Decoder, Encoder, ReplyForm, ReplyKind, Request, RequestError, Status,
 };
 use fulmar_shard::UNASKED_BYTES_MAX;
 
@@ -31,6 +32,10 @@ pub(crate) struct HttpSession {
     /// The user whom its certificate names.
     certified: Option<String>,
     pub(super) client: Client,
+    /// Some user has rate limits.
+    has_rates: bool,
+    /// The kind, key and user of the request that the client's job is for.
+    waiting: Option<(ReplyKind, Vec<u8>, Vec<u8>)>,
     /// The request that it has got last is the last of the connection.
     is_closing: bool,
     /// There are too many clients: it gets one page.
@@ -54,6 +59,8 @@ impl HttpSession {
             users_generation: None,
             certified: None,
             client,
+            has_rates: false,
+            waiting: None,
             is_closing: false,
             is_for_pages,
             unproven_since: (!is_open).then_some(dispatcher.now().time),
@@ -84,7 +91,11 @@ impl HttpSession {
     }
 
     pub(crate) fn buffered_bytes(&self) -> usize {
-        self.decoder.buffered_bytes() + self.body.heap_bytes() + self.client.heap_bytes()
+        let waiting_bytes = self.waiting.as_ref().map_or(0, |(_, key, _)| key.len());
+        self.decoder.buffered_bytes()
+            + self.body.heap_bytes()
+            + self.client.heap_bytes()
+            + waiting_bytes
     }
 
     pub(crate) fn arriving_bytes(&self) -> usize {
@@ -124,28 +135,47 @@ impl HttpSession {
     }
 
     /// Takes the newest users. An idle session must too, or it would keep an old table alive.
-    pub(crate) fn renew_users(&mut self, dispatcher: &Dispatcher<'_>) {
+    /// False if the connection must be closed, because its waiting request is no longer allowed.
+    pub(crate) fn renew_users(&mut self, dispatcher: &Dispatcher<'_>) -> bool {
         let access = &dispatcher.process().access;
-        if self.users_generation != Some(access.generation()) {
-            self.users_generation = Some(access.generation());
-            let (users, certified) = (access.users(), self.certified.clone());
-            self.decoder.names_users = users.iter().any(|user| user.has_rates());
-            self.decoder
-                .set_gate(Box::new(fulmar_commands::acl::Credentials {
-                    users,
-                    certified,
-                }));
-            self.client.renew(dispatcher);
+        if self.users_generation == Some(access.generation()) {
+            return true;
         }
+        let (generation, users) = (access.generation(), access.users());
+        let is_denied = |(kind, key, name): (ReplyKind, &[u8], &[u8])| {
+            let user = match name {
+                b"" => Some(users.default_user()),
+                name => users.get(name),
+            };
+            !user.is_some_and(|user| kind.check_rights(key, |args| user.may(args)))
+        };
+        if (self.waiting.as_ref()).is_some_and(|(kind, key, name)| is_denied((*kind, key, name))) {
+            return false;
+        }
+        if self.decoder.arriving_request().is_some_and(is_denied) {
+            self.decoder.refuse_body(RequestError::Forbidden);
+        }
+        self.users_generation = Some(generation);
+        self.has_rates = users.iter().any(|user| user.has_rates());
+        self.decoder.names_users = self.has_rates || users.iter().len() > 1;
+        let certified = self.certified.clone();
+        (self.decoder).set_gate(Box::new(Credentials { users, certified }));
+        self.client.renew(dispatcher)
     }
 
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
-        self.renew_users(context.dispatcher);
         let mut consumed = 0;
+        if !self.renew_users(context.dispatcher) {
+            self.client.end_waiting(context.dispatcher);
+            (self.waiting, self.is_closing) = (None, true);
+        }
         let stop = match self.client.resume(context) {
             Err(event) => stop_for(event, context),
             Ok(()) if self.is_closing => Stop::Close,
-            Ok(()) => self.decode(input, &mut consumed, context),
+            Ok(()) => {
+                self.waiting = None;
+                self.decode(input, &mut consumed, context)
+            }
         };
         self.decoder.release();
         (self.client.registration).mark_active(context.dispatcher.now(), None);
@@ -219,7 +249,9 @@ impl HttpSession {
                     self.unproven_since =
                         self.unproven_since.map(|_| context.dispatcher.now().time);
                     self.is_closing = !form.keep_alive() || self.is_for_pages;
-                    pages::answer((page, options), form, &mut self.client, context);
+                    let payer = self.has_rates.then_some(&options.user[..]);
+                    self.client.charge_to(payer, context.dispatcher);
+                    pages::begin((page, options), form, &mut self.client, context);
                     (self.client.resume(context))
                         .map_or_else(|event| Some(stop_for(event, context)), |()| after(form))
                 }
@@ -242,7 +274,8 @@ impl HttpSession {
                     *consumed += used;
                     let form = form.at(unix_seconds);
                     self.is_closing = !form.keep_alive();
-                    self.client.charge_to(&options.user, context.dispatcher);
+                    let payer = self.has_rates.then_some(&options.user[..]);
+                    self.client.charge_to(payer, context.dispatcher);
                     let has_versions = (context.dispatcher.nodes())
                         .is_none_or(|nodes| nodes.format_level() >= FormatLevel::EFFECTS);
                     let (position, bytes_count) = (VALUE, self.body.bytes_count);
@@ -261,6 +294,8 @@ impl HttpSession {
                         self.client
                             .submit_args((argv, &mut self.body.take()), form, context)
                     });
+                    self.waiting = (submitted.is_err())
+                        .then(|| (form.kind, command.key().to_vec(), options.user.clone()));
                     submitted.map_or_else(|event| Some(stop_for(event, context)), |()| after(form))
                 }
             };

@@ -3,10 +3,11 @@
 use fulmar_protocol::http::{ContentType, Encoder, OPENAPI, Options, Page, ReplyForm, Status};
 
 use crate::cluster::serving::Serving;
+use crate::dispatch::halt::Attempt;
 use crate::process::Process;
 use crate::report::metrics;
 use crate::request::jobs::overview::Collector;
-use crate::request::{Client, Context};
+use crate::request::{Client, Context, Job};
 
 const SCRIPT: &str = concat!(
     include_str!("page/uplot.min.js"),
@@ -43,8 +44,39 @@ fn unready(process: &Process) -> Option<String> {
     Some(serde_json::json!({"status": status, "waiting_for": waiting_for}).to_string())
 }
 
-/// One that asks other nodes is answered when `client` is resumed.
-pub(super) fn answer(
+/// A page that waits for its user's rate limit.
+struct Delayed(Page, Options, ReplyForm);
+
+impl Job for Delayed {
+    fn step(
+        &mut self,
+        client: &mut Client,
+        _: crate::wire::form::ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        client.await_turn(context)?;
+        answer((self.0, &self.1), self.2, client, context);
+        Ok(())
+    }
+}
+
+/// A page that is delayed, or that asks other nodes, is answered when `client` is resumed.
+pub(super) fn begin(
+    (page, options): (Page, &Options),
+    form: ReplyForm,
+    client: &mut Client,
+    context: &mut Context<'_, '_>,
+) {
+    let is_report = matches!(page, Page::Overview | Page::Prefixes | Page::Metrics);
+    if is_report && client.charge_page(context) {
+        let job = Box::new(Delayed(page, options.clone(), form));
+        client.begin(job, crate::wire::form::ReplyForm::Http(form));
+    } else {
+        answer((page, options), form, client, context);
+    }
+}
+
+fn answer(
     (page, options): (Page, &Options),
     form: ReplyForm,
     client: &mut Client,

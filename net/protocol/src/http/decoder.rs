@@ -7,7 +7,7 @@ use super::chunked::Step;
 use super::config::Config;
 use super::error::{Refusal, RequestError};
 use super::gate::{Gate, Open};
-use super::head::{BodyLength, Expectation, Head, HeadScan, Method};
+use super::head::{BodyLength, Expectation, Head, HeadScan};
 use super::options::Options;
 use super::parted::PartedBody;
 use super::reader::BodyReader;
@@ -158,6 +158,16 @@ impl Decoder {
         matches!(self.state, State::Body(_))
     }
 
+    /// The kind, the key and the [user](Options::user) of a request on a key whose body is arriving.
+    pub fn arriving_request(&self) -> Option<(ReplyKind, &[u8], &[u8])> {
+        match &self.state {
+            State::Body(pending) if matches!(pending.verdict, Ok(None)) => {
+                Some((pending.form.kind, &self.key, &self.options.user))
+            }
+            _ => None,
+        }
+    }
+
     /// The key of a value that is arriving, and the least length that the value will have.
     pub fn arriving_value(&self) -> Option<(&[u8], usize)> {
         let State::Body(Pending {
@@ -227,17 +237,8 @@ impl Decoder {
             self.options.user = self.gate.name(head.authorization);
         }
         let form = ReplyForm {
-            kind: match (&validated, head.method) {
-                (Ok(Route::Key(_)), Method::Get) => {
-                    match (self.options.grace_ms, self.options.is_raw) {
-                        (None, false) => ReplyKind::Get,
-                        (None, true) => ReplyKind::GetRaw,
-                        (Some(_), false) => ReplyKind::Guard,
-                        (Some(_), true) => ReplyKind::GuardRaw,
-                    }
-                }
-                (Ok(Route::Key(_)), Method::Set) => ReplyKind::Set,
-                (Ok(Route::Key(_)), Method::Delete) => ReplyKind::Delete,
+            kind: match validated {
+                Ok(Route::Key(_)) => ReplyKind::of(head.method, &self.options),
                 _ => ReplyKind::Page,
             },
             persistence: head.persistence,

@@ -1,5 +1,8 @@
 //! Requests, and the form of their replies.
 
+use super::head::Method;
+use super::options::Options;
+
 /// A decoded request; borrows from the input or from the decoder's buffers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request<'a> {
@@ -31,6 +34,14 @@ pub enum KeyCommand<'a> {
         /// The key, decoded.
         key: &'a [u8],
     },
+}
+
+impl<'a> KeyCommand<'a> {
+    /// Its key.
+    pub fn key(&self) -> &'a [u8] {
+        let (Self::Get { key } | Self::Set { key, .. } | Self::Delete { key }) = *self;
+        key
+    }
 }
 
 /// The server's own pages, under `/-/`.
@@ -108,6 +119,28 @@ pub enum ReplyKind {
 }
 
 impl ReplyKind {
+    /// The kind of a request on a key.
+    pub(super) fn of(method: Method, options: &Options) -> Self {
+        match (method, options.grace_ms, options.is_raw) {
+            (Method::Set, ..) => Self::Set,
+            (Method::Delete, ..) => Self::Delete,
+            (_, None, false) => Self::Get,
+            (_, None, true) => Self::GetRaw,
+            (_, Some(_), false) => Self::Guard,
+            (_, Some(_), true) => Self::GuardRaw,
+        }
+    }
+
+    /// Calls `check` with the command that the user of such a request must be allowed.
+    pub fn check_rights<R>(self, key: &[u8], check: impl FnOnce(&[&[u8]]) -> R) -> R {
+        match self {
+            Self::Set => check(&[b"SET", key, b""]),
+            Self::Delete => check(&[b"DEL", key]),
+            Self::Guard | Self::GuardRaw => check(&[b"GUARD", key]),
+            Self::Get | Self::GetRaw | Self::Page => check(&[b"GET", key]),
+        }
+    }
+
     pub(super) fn is_read(self) -> bool {
         matches!(
             self,

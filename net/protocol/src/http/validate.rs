@@ -105,17 +105,14 @@ fn authorize(
         Route::Key(KeySource::Input(key)) => *key,
         _ => decoded_key,
     };
-    let args: &[&[u8]] = match (route, head.method) {
+    let check = |args: &[&[u8]]| gate.check(head.authorization, args);
+    match route {
         // They show what INFO and HOTKEYS show.
-        (Route::Page(Page::Metrics), _) => &[b"INFO"],
-        (Route::Page(Page::Prefixes), _) => &[b"PREFIXES"],
-        (Route::Page(_), _) => &[b"OVERVIEW"],
-        (_, Method::Set) => &[b"SET", key, b""],
-        (_, Method::Delete) => &[b"DEL", key],
-        _ if options.grace_ms.is_some() => &[b"GUARD", key],
-        _ => &[b"GET", key],
-    };
-    gate.check(head.authorization, args)
+        Route::Page(Page::Metrics) => check(&[b"INFO"]),
+        Route::Page(Page::Prefixes) => check(&[b"PREFIXES"]),
+        Route::Page(_) => check(&[b"OVERVIEW"]),
+        Route::Key(_) => ReplyKind::of(head.method, options).check_rights(key, check),
+    }
 }
 
 /// Whether the body of a refused request is read, so that the connection can stay open.
