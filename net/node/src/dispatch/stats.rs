@@ -6,7 +6,6 @@ use fulmar_shard::{LEASED_BYTES_MIN, Outcome, ShardSet};
 use super::{Call, Dispatcher};
 use crate::client::state::ClientState;
 use crate::process::command_counters::CommandCounters;
-use crate::users::secrets::hide_secrets;
 use crate::wire::form::ReplyForm;
 
 /// A command that copies more into its reply may have been slow, although it is of a fast kind.
@@ -108,11 +107,9 @@ impl Dispatcher<'_> {
         }
         if is_slow {
             let client = client.map(|client| (client.address.to_string(), &*client.name));
-            let mut args = args.to_vec();
-            hide_secrets(id, &mut args);
             slow.add(
                 (unix_seconds, us),
-                &args,
+                (id, args),
                 client.unwrap_or_default(),
                 monitor.commands_max(),
             );

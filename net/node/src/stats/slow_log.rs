@@ -5,7 +5,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use fulmar_commands::table::CommandId;
 use fulmar_shard::{Budget, RecordsCharge};
+
+use crate::users::secrets::hide_secrets;
 
 /// The most arguments of a command that are kept, and the most bytes of each, as in Redis.
 const ARGS_MAX: usize = 32;
@@ -86,7 +89,7 @@ impl SlowLog {
     pub(crate) fn add(
         &mut self,
         (unix_seconds, us): (i64, u64),
-        args: &[&[u8]],
+        command: (CommandId, &[&[u8]]),
         (client, client_name): (String, &[u8]),
         count_max: usize,
     ) {
@@ -94,7 +97,7 @@ impl SlowLog {
             id: self.next_id,
             unix_seconds,
             us,
-            args: shortened(args),
+            args: shortened(command),
             client,
             client_name: client_name[..client_name.len().min(ARG_BYTES_MAX)].into(),
         };
@@ -148,7 +151,7 @@ impl SlowLog {
 }
 
 /// Shortens arguments as Redis does, with its texts for what is left out.
-fn shortened(args: &[&[u8]]) -> Vec<Vec<u8>> {
+fn shortened((id, args): (CommandId, &[&[u8]])) -> Vec<Vec<u8>> {
     let count = args.len();
     let kept = if count > ARGS_MAX {
         ARGS_MAX - 1
@@ -162,7 +165,9 @@ fn shortened(args: &[&[u8]]) -> Vec<Vec<u8>> {
         }
         _ => arg.to_vec(),
     };
-    let mut short: Vec<Vec<u8>> = args[..kept].iter().map(shorten).collect();
+    let mut first = args[..kept].to_vec();
+    hide_secrets(id, &mut first);
+    let mut short: Vec<Vec<u8>> = first.iter().map(shorten).collect();
     if count > kept {
         short.push(format!("... ({} more arguments)", count - kept).into_bytes());
     }
@@ -171,11 +176,11 @@ fn shortened(args: &[&[u8]]) -> Vec<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{MOMENTS_MAX, Moment, SlowLog};
+    use super::{CommandId, MOMENTS_MAX, Moment, SlowLog};
 
     fn add(slow: &mut SlowLog, args: &[&[u8]], count_max: usize) {
         let client = (String::new(), &b"worker"[..]);
-        slow.add((7, 12_000), args, client, count_max);
+        slow.add((7, 12_000), (CommandId::GET, args), client, count_max);
     }
 
     #[test]
