@@ -376,3 +376,14 @@ def a_million_arguments_stay_within_the_limit(context):
             reply, peak = link.call(*command), status_field(server.pid, "VmHWM")
             context.note(f"{command[0]}: {str(reply)[:20]}, {peak >> 20} MiB")
             require(peak < (64 << 20) + server.base_bytes, f"{command[0]}: {str(reply)[:40]}, {peak >> 20} MiB")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_result_that_cannot_fit_its_share_evicts_nothing(context):
+    script = "local s, t = ('x'):rep(1e6), {} for i = 1, 20 do t[i] = s end return redis.call('xadd', KEYS[1], '*', unpack(t))"
+    with context.serve(max_memory="128MiB", shares="j PREFIX j: MAX 8mb POLICY noeviction") as server, Connection(server.port) as link:
+        fill(link, 140 << 20)
+        link.ok("SETBIT", "bits", 20 << 23, 1)
+        for command in ("BITOP", "NOT", "j:k", "bits"), ("EVAL", script, 1, "j:k"):
+            before, reply, after = link.ok("DBSIZE"), link.call(*command), link.ok("DBSIZE")
+            require("OOM" in str(reply) and after > before * 0.95, f"{command[0]}: {str(reply)[:40]}, {before} keys before and {after} after")

@@ -218,7 +218,7 @@ fn bit_op(call: &mut Call<'_>) -> Replied {
     call.reply_count(result.len())
 }
 
-/// Reserves buffers as long as the longest of these strings, and returns that length.
+/// Reserves buffers for BITOP that are as long as its longest operand, and returns that length.
 fn reserve_for_operands(call: &mut Call<'_>, keys: &[&[u8]], count: usize) -> Parsed<usize> {
     let mut len = 0;
     for key in keys {
@@ -226,6 +226,7 @@ fn reserve_for_operands(call: &mut Call<'_>, keys: &[&[u8]], count: usize) -> Pa
         len = len.max(entry.peek_string()?.map_or(0, |value| value.len()));
     }
     if len > UNRESERVED_BYTES {
+        call.keys.entry(call.args[2]).require_room_for(len)?;
         call.keys
             .keeping_all(keys, |all| all.reserve(count * len))?;
     }

@@ -179,6 +179,7 @@ fn restore(call: &mut Call<'_>) -> Replied {
     if form == STRING {
         let value = read_string(&mut content, &mut |bytes_count, allocated_bytes| {
             check_length(bytes_count, bytes_max)?;
+            (call.keys.entry(call.args[1])).require_room_for(bytes_count)?;
             call.keys.reserve(allocated_bytes)
         })?;
         if !is_past {
@@ -196,6 +197,7 @@ fn restore(call: &mut Call<'_>) -> Replied {
         {
             // The strings need as much again once they are stored.
             let may_fit = room.needed_bytes < memory_bytes(call) / 2;
+            (call.keys.entry(call.args[1])).require_room_for(room.needed_bytes)?;
             call.keys
                 .reserve(room.grow().filter(|_| may_fit).ok_or(error)?)?;
         }

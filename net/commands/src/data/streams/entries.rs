@@ -279,6 +279,7 @@ fn add(call: &mut Call<'_>) -> Replied {
     // The entry is put together in a buffer. A script can pass the same long string many times.
     let bytes: usize = args.iter().map(|text| text.len()).sum();
     if bytes > UNRESERVED_BYTES {
+        call.keys.entry(key).require_room_for(bytes)?;
         call.keys.reserve_for(key, bytes, Purpose::Work)?;
     }
     let (id, is_trimmed) = edit(call, key, KeyEvent::XAdd, |edit| {
