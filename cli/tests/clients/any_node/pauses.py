@@ -1,5 +1,6 @@
 """CLIENT PAUSE at a primary also holds the commands that other nodes forward to it."""
 
+import itertools
 import time
 
 from checks import check
@@ -110,3 +111,18 @@ def paused_writes_follow_a_failover(context):
             cluster.operator("failover", node=other)
             wait_until(lambda: cluster.owner_of("count") is not primary, 20, "there is another primary")
             equal([link.reply() for _ in range(3)], [1, 2, 3], "the replies")
+
+
+@check(timeout=60, **ONCE)
+def a_worker_that_has_gone_during_wait_takes_no_job(context):
+    with Cluster(context, 2, layout="whole") as cluster:
+        for node, filler in itertools.product(cluster.nodes, (0, 80)):
+            with node.connect() as link:
+                link.ok("RPUSH", "jobs", "job")
+                with node.connect() as worker:
+                    worker.ok("SET", "key", 1)
+                    worker.send(encode("WAIT", 2, 1_000) + encode("BLPOP", "jobs", 0) + encode("SET", "key", "x" * 1_000) * filler)
+                    require(is_silent(worker), "WAIT has a reply")
+                wait_until(lambda: b"blocked_clients:0" in link.ok("INFO", "clients"), 5, "it has gone")
+                time.sleep(0.2)
+                equal(link.ok("LPOP", "jobs"), b"job", f"through {node}, before {filler} commands")

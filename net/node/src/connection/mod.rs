@@ -208,8 +208,7 @@ impl Connection {
             };
         }
         // A client that has gone behind input that is not being read must not take an element.
-        if self.receive == Receive::Idle
-            && (self.session.client()).is_some_and(Client::awaits_element)
+        if self.receive == Receive::Idle && (self.session.client()).is_some_and(Client::is_blocked)
         {
             self.look_for_close();
         }

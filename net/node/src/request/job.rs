@@ -35,11 +35,6 @@ pub(crate) trait Job: Send {
         size_of_val(self)
     }
 
-    /// Whether it waits for an element, which would be lost if its client had gone.
-    fn awaits_element(&self) -> bool {
-        false
-    }
-
     fn stage(&self) -> Stage {
         Stage::Working
     }

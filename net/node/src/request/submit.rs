@@ -267,6 +267,9 @@ impl Client {
         let Some(mut waiting) = self.waiting.take() else {
             return Ok(());
         };
+        if waiting.is_blocked && self.has_closed {
+            self.give_up_pops();
+        }
         if let Err(event) = waiting.step(self, context) {
             self.waiting.insert(waiting).pause(context.dispatcher);
             return Err(event);
@@ -300,8 +303,8 @@ impl Client {
         Some(self.waiting.as_ref()?.job.stage())
     }
 
-    pub(crate) fn awaits_element(&self) -> bool {
-        (self.waiting.as_ref()).is_some_and(|waiting| waiting.job.awaits_element())
+    pub(crate) fn is_blocked(&self) -> bool {
+        (self.waiting.as_ref()).is_some_and(|waiting| waiting.is_blocked)
     }
 
     pub(crate) fn is_gathering(&self) -> bool {

@@ -265,10 +265,6 @@ impl Job for Blocked {
         size_of::<Self>() + 2 * self.args.heap_bytes() + self.blocking.keys.len() * PLACE_BYTES
     }
 
-    fn awaits_element(&self) -> bool {
-        self.has_waited
-    }
-
     fn stage(&self) -> Stage {
         if self.has_waited {
             Stage::Blocked
