@@ -13,6 +13,7 @@ from checks import check
 from cluster import Cluster, free_block
 from cluster_data import require_all, write_all
 from harness import require, wait_until
+from returning.setup import saving_cluster
 from tls import output_of
 
 # How long to watch for an event that must not happen.
@@ -214,6 +215,22 @@ def a_copied_directory(context):
             require(code == 6 and first.log_lines("a later start of this node"), f"exit code {code}:\n{first.server.log_tail()}")
             cluster.wait_ready()
             require_all(cluster, keys, node=second, what=f"through {second}")
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_node_that_its_copy_replaces_saves_its_keys(context):
+    with saving_cluster(context, 3, replicas=0, eviction="noeviction") as cluster:
+        keys = [b"key:%d" % i for i in range(500)]
+        write_all(cluster, keys)
+        original, copy = cluster.nodes[1], cluster.make_node()
+        shutil.copytree(original.directory, copy.directory)
+        copy.start()
+        require(original.server.wait(15) == 6, original.server.log_tail())
+        cluster.wait_ready()
+        copy.terminate()
+        original.start()
+        with original.connect() as link:
+            wait_until(lambda: link.call("EXISTS", *keys) == len(keys), 30, "its keys are back")
 
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")

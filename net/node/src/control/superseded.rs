@@ -32,8 +32,7 @@ impl Control<'_> {
                      the directory was restored and the clock is behind; give each new node an empty directory"
                 );
             }
-            // Its keys are outdated, so they are neither handed over nor saved.
-            self.process.snapshots.skip_last();
+            // No member would take its keys. They may be the only copy, so its last snapshot is saved as usual.
             return self.process.stop();
         }
         let others = Vec::from_iter(self.coordinator.others());
