@@ -58,6 +58,18 @@ def all_connections_and_protocols_count(context):
         takes(context, 1, "memcached", by_memcached)
 
 
+@check(timeout=30, **ONCE)
+def a_delayed_page_is_refused_if_its_user_was_deleted(context):
+    with context.serve() as server, Connection(server.port) as admin, Connection(server.http_port) as scraper:
+        admin.ok("ACL", "SETUSER", "app", "on", "nopass", "+@all", "~*", "bytes-per-second=1000")
+        with as_user(server.port) as link:
+            link.ok("ECHO", "x" * 1_500)
+        scraper.send(b"GET /-/metrics HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer app:any\r\n\r\n")
+        time.sleep(0.2)
+        admin.ok("ACL", "DELUSER", "app")
+        require(scraper.take(11) == b"HTTP/1.1 40", "the page was served")
+
+
 @check(timeout=60, **ONCE)
 def others_are_served_meanwhile(context):
     with context.serve() as server, Connection(server.port) as admin:

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use fulmar_protocol::http::{Gate, RequestError};
 
+use super::users::DEFAULT;
 use super::{User, Users};
 
 /// The authentication of a connection's requests.
@@ -36,9 +37,16 @@ impl Gate for Credentials {
         self.user(header).is_some()
     }
 
-    fn check(&self, header: Option<&[u8]>, args: &[&[u8]]) -> Result<(), RequestError> {
+    fn check(&self, header: Option<&[u8]>, args: &[&[u8]]) -> Result<&[u8], RequestError> {
         let user = self.user(header).ok_or(RequestError::Unauthorized)?;
-        user.may(args).then_some(()).ok_or(RequestError::Forbidden)
+        let name = if user.name() == DEFAULT {
+            b""
+        } else {
+            user.name()
+        };
+        user.may(args)
+            .then_some(name)
+            .ok_or(RequestError::Forbidden)
     }
 
     fn name(&self, header: Option<&[u8]>) -> Vec<u8> {

@@ -179,7 +179,9 @@ fn restore(call: &mut Call<'_>) -> Replied {
     if form == STRING {
         let value = read_string(&mut content, &mut |bytes_count, allocated_bytes| {
             check_length(bytes_count, bytes_max)?;
-            (call.keys.entry(call.args[1])).require_room_for(bytes_count)?;
+            if !is_past {
+                (call.keys.entry(call.args[1])).require_room_for(bytes_count)?;
+            }
             call.keys.reserve(allocated_bytes)
         })?;
         if !is_past {

@@ -25,7 +25,7 @@ impl Client {
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         if self.checks.has_rates {
-            self.delay(spec, context)?;
+            self.delay(spec.blocks.is_some(), context)?;
         }
         if self.origin.is_resp() {
             self.permit(spec, args, context.dispatcher)?;

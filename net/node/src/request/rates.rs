@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use fulmar_commands::acl::User;
-use fulmar_commands::table::{CommandSpec, Flags};
+use fulmar_commands::table::Flags;
 use fulmar_engine::Time;
 use fulmar_protocol::CommandError;
 
@@ -124,13 +124,9 @@ impl Client {
     }
 
     /// Holds a request back until its turn.
-    pub(super) fn delay(&mut self, spec: &CommandSpec, context: &mut Context<'_, '_>) -> Attempt {
+    pub(crate) fn delay(&mut self, may_block: bool, context: &mut Context<'_, '_>) -> Attempt {
         // A worker that has gone must not take a job.
-        let ms_max = if spec.blocks.is_some() {
-            0
-        } else {
-            CLOSED_WAIT_MS_MAX
-        };
+        let ms_max = if may_block { 0 } else { CLOSED_WAIT_MS_MAX };
         if self.is_input_over && self.meter.turn.0 > context.dispatcher.now().time.0 + ms_max {
             self.state.is_closing = true;
             return Err(CommandError::script(
@@ -141,7 +137,7 @@ impl Client {
         self.await_turn(context)
     }
 
-    pub(crate) fn await_turn(&self, context: &mut Context<'_, '_>) -> Attempt {
+    fn await_turn(&self, context: &mut Context<'_, '_>) -> Attempt {
         match self
             .meter
             .turn

@@ -157,7 +157,7 @@ impl HttpSession {
         }
         self.users_generation = Some(generation);
         self.has_rates = users.iter().any(|user| user.has_rates());
-        self.decoder.names_users = self.has_rates || users.iter().len() > 1;
+        self.decoder.names_users = self.has_rates;
         let certified = self.certified.clone();
         (self.decoder).set_gate(Box::new(Credentials { users, certified }));
         self.client.renew(dispatcher)
@@ -249,8 +249,11 @@ impl HttpSession {
                     self.unproven_since =
                         self.unproven_since.map(|_| context.dispatcher.now().time);
                     self.is_closing = !form.keep_alive() || self.is_for_pages;
-                    let payer = self.has_rates.then_some(&options.user[..]);
-                    self.client.charge_to(payer, context.dispatcher);
+                    // Without credentials, an open page is nobody's.
+                    if !options.user.is_empty() {
+                        let payer = self.has_rates.then_some(&options.user[..]);
+                        self.client.charge_to(payer, context.dispatcher);
+                    }
                     pages::begin((page, options), form, &mut self.client, context);
                     (self.client.resume(context))
                         .map_or_else(|event| Some(stop_for(event, context)), |()| after(form))

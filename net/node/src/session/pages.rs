@@ -3,7 +3,7 @@
 use fulmar_protocol::http::{ContentType, Encoder, OPENAPI, Options, Page, ReplyForm, Status};
 
 use crate::cluster::serving::Serving;
-use crate::dispatch::halt::Attempt;
+use crate::dispatch::halt::{Attempt, Halt};
 use crate::process::Process;
 use crate::report::metrics;
 use crate::request::jobs::overview::Collector;
@@ -54,10 +54,27 @@ impl Job for Delayed {
         _: crate::wire::form::ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        client.await_turn(context)?;
-        answer((self.0, &self.1), self.2, client, context);
+        let (request, form) = ((self.0, &self.1), self.2);
+        let (status, why) = match client.delay(false, context) {
+            Err(Halt::Wait(event)) => return Err(event.into()),
+            Err(_) => (Status::ServiceUnavailable, "the connection was closed"),
+            Ok(()) if !is_allowed(request, context) => {
+                (Status::Forbidden, "the user's rights have changed")
+            }
+            Ok(()) => {
+                answer(request, form, client, context);
+                return Ok(());
+            }
+        };
+        Encoder::new(form, context.output.writer()).refuse(status, why);
         Ok(())
     }
+}
+
+/// Whether a request has a user who may see the page even if that is not open.
+fn is_allowed((page, options): (Page, &Options), context: &Context<'_, '_>) -> bool {
+    let users = context.dispatcher.process().access.users();
+    (users.get(&options.user)).is_some_and(|user| user.may(&[page.command()]))
 }
 
 /// A page that is delayed, or that asks other nodes, is answered when `client` is resumed.
@@ -68,7 +85,7 @@ pub(super) fn begin(
     context: &mut Context<'_, '_>,
 ) {
     let is_report = matches!(page, Page::Overview | Page::Prefixes | Page::Metrics);
-    if is_report && client.charge_page(context) {
+    if is_report && is_allowed((page, options), context) && client.charge_page(context) {
         let job = Box::new(Delayed(page, options.clone(), form));
         client.begin(job, crate::wire::form::ReplyForm::Http(form));
     } else {

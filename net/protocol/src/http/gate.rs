@@ -9,11 +9,11 @@ pub trait Gate: Debug + Send {
     /// Whether a request comes from a known user.
     fn knows(&self, header: Option<&[u8]>) -> bool;
 
-    /// Checks that its user may execute the command with these arguments.
+    /// Checks that its user may execute the command with these arguments. Returns its name, or nothing for the default user.
     ///
     /// # Errors
     /// The user is not known, or may not.
-    fn check(&self, header: Option<&[u8]>, args: &[&[u8]]) -> Result<(), RequestError>;
+    fn check(&self, header: Option<&[u8]>, args: &[&[u8]]) -> Result<&[u8], RequestError>;
 
     /// The name of its user.
     fn name(&self, _header: Option<&[u8]>) -> Vec<u8> {
@@ -35,7 +35,7 @@ impl Gate for Open {
         true
     }
 
-    fn check(&self, _: Option<&[u8]>, _: &[&[u8]]) -> Result<(), RequestError> {
-        Ok(())
+    fn check(&self, _: Option<&[u8]>, _: &[&[u8]]) -> Result<&[u8], RequestError> {
+        Ok(b"")
     }
 }

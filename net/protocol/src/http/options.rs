@@ -23,7 +23,7 @@ pub struct Options {
     if_none_match: Option<String>,
     /// The value is the body, and not in JSON.
     pub(super) is_raw: bool,
-    /// The name of its user: for a page that shows keys, or if the decoder was asked for it.
+    /// The name of its user. The default user is named only for a page that shows keys, or if the decoder was asked to.
     pub user: Vec<u8>,
     /// `scope=node`.
     pub is_local: bool,

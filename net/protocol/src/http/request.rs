@@ -67,6 +67,17 @@ pub enum Page {
     Prefixes,
 }
 
+impl Page {
+    /// The command that shows the same. Unless the page is open, its user must be allowed that.
+    pub fn command(self) -> &'static [u8] {
+        match self {
+            Self::Metrics => b"INFO",
+            Self::Prefixes => b"PREFIXES",
+            _ => b"OVERVIEW",
+        }
+    }
+}
+
 /// What an [`Encoder`](super::Encoder) needs to know about the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 // Its padding would make the commands of all protocols larger.

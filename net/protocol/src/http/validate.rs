@@ -47,7 +47,7 @@ pub(super) fn validate<'a>(
         // Its client will compute no value, so it must not take the guard's lock.
         options.grace_ms.take_if(|_| head.head_only);
     }
-    authorize(&route, (head, options), config, gate, decoded_key)?;
+    options.user = authorize(&route, (head, options), config, gate, decoded_key)?.to_vec();
     if matches!(
         route,
         Route::Page(Page::Overview | Page::Prefixes | Page::Metrics)
@@ -85,21 +85,21 @@ pub(super) fn validate<'a>(
     }
 }
 
-/// Whether the authenticated user may execute the request.
-fn authorize(
+/// Whether the authenticated user may execute the request. See [`Gate::check`].
+fn authorize<'g>(
     route: &Route<'_>,
     (head, options): (&Head<'_>, &Options),
     config: &Config,
-    gate: &dyn Gate,
+    gate: &'g dyn Gate,
     decoded_key: &[u8],
-) -> Result<(), RequestError> {
+) -> Result<&'g [u8], RequestError> {
     let is_open = match route {
         Route::Page(Page::Healthz | Page::Readyz | Page::OpenApi) => true,
         Route::Page(Page::Metrics) => config.are_metrics_open,
         Route::Key(_) | Route::Page(_) => false,
     };
     if is_open {
-        return Ok(());
+        return Ok(b"");
     }
     let key = match route {
         Route::Key(KeySource::Input(key)) => *key,
@@ -107,10 +107,7 @@ fn authorize(
     };
     let check = |args: &[&[u8]]| gate.check(head.authorization, args);
     match route {
-        // They show what INFO and HOTKEYS show.
-        Route::Page(Page::Metrics) => check(&[b"INFO"]),
-        Route::Page(Page::Prefixes) => check(&[b"PREFIXES"]),
-        Route::Page(_) => check(&[b"OVERVIEW"]),
+        Route::Page(page) => check(&[page.command()]),
         Route::Key(_) => ReplyKind::of(head.method, options).check_rights(key, check),
     }
 }

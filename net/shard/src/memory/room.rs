@@ -152,7 +152,7 @@ impl Budget {
         self.make_room_in_order(may_give, Cache::is_calm, wanted, pages_max, held)
     }
 
-    /// The same, but a shard that `goes_first` gives its items before others give older ones.
+    /// The same. Shards for which `goes_first` is true evict first, even if others have older items.
     pub(crate) fn make_room_in_order(
         &self,
         may_give: &dyn Fn(&Cache) -> bool,
