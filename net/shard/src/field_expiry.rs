@@ -2,12 +2,14 @@
 
 use fulmar_engine::{CollectionType, FieldDeadline, Key, Time};
 
+use crate::change::Consumer;
 use crate::{Access, KeyEvent, Now, Shard};
 
 /// A hash that can't be written here now is looked at again after this time.
 const RETRY_MS: i64 = 500;
 /// A look at a hash counts as the removal of this many fields.
 const WORK_PER_HASH: usize = 16;
+const SEARCHED_FIELDS_MAX: usize = 512;
 
 impl Shard {
     /// Removes about `work_max` expired fields. The node must take writes. Returns when there may be more.
@@ -24,6 +26,13 @@ impl Shard {
                 }
                 work +=
                     self.remove_expired(&key, if is_writable { work_max - work } else { 0 }, now);
+                if !is_writable
+                    && self.consumers.listeners.is_active()
+                    && self.has_overdue_field(&key, now)
+                {
+                    // The removal may never come: the primary may have evicted the hash.
+                    self.report_outdated(&key);
+                }
                 let soonest = now.unix_ms + if is_writable { 0 } else { RETRY_MS };
                 (self.cache).restart_field_timer(&key, FieldDeadline::at(soonest));
             }
@@ -40,6 +49,18 @@ impl Shard {
                 .and_then(|item| item.collection())
                 .filter(|all| all.kind() == CollectionType::Hash)
                 .is_some_and(|hash| hash.has_only_expired(now.for_fields()))
+    }
+
+    /// Whether a field is still there one or two retries after its deadline. In a large hash, any later time counts too.
+    fn has_overdue_field(&self, key: &Key<'_>, now: Now) -> bool {
+        let [first, last] = [3, 1].map(|count| FieldDeadline::at(now.unix_ms - count * RETRY_MS));
+        let hash = (self.cache.peek(key, now.time)).and_then(|item| item.collection());
+        hash.is_some_and(|hash| match hash.len() {
+            ..=SEARCHED_FIELDS_MAX => {
+                hash.expired_ranks(last).len() > hash.expired_ranks(first).len()
+            }
+            _ => hash.earliest() <= last,
+        })
     }
 
     /// Returns the number of fields. Even with a `count_max` of 0 the hash learns where it has none any more.

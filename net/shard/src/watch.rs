@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! WATCH key -> Watched { key, version, watchers } <- index by hash <- every write of the key
-//!          \-> WatchToken { shard, place, version, existed }          bumps `version`
+//!          \-> WatchToken { shard, place, version, presence }         bumps `version`
 //! ```
 //!
 //! Invariants:
@@ -18,8 +18,8 @@ use fulmar_cluster::ShardIndex;
 use fulmar_engine::{Cache, Database, Key, Time};
 use hashbrown::HashTable;
 
-use crate::Change;
 use crate::change::Consumer;
+use crate::{Change, Now};
 
 /// The most watched keys of a shard.
 pub const WATCHED_KEYS_MAX: usize = 65_536;
@@ -38,7 +38,26 @@ pub struct WatchToken {
     shard: ShardIndex,
     place: u32,
     version: u64,
-    existed: bool,
+    presence: Presence,
+}
+
+/// What can change about a key without a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Presence {
+    Missing,
+    Present,
+    /// A hash with a field that has expired, but is not removed yet.
+    PartlyExpired,
+}
+
+impl Presence {
+    pub(crate) fn of(key: &Key<'_>, cache: &Cache, now: Now) -> Self {
+        match cache.peek(key, now.time).map(|item| item.collection()) {
+            None => Self::Missing,
+            Some(Some(all)) if all.earliest() <= now.for_fields() => Self::PartlyExpired,
+            Some(_) => Self::Present,
+        }
+    }
 }
 
 impl WatchToken {
@@ -97,7 +116,7 @@ impl Watches {
         &mut self,
         shard: ShardIndex,
         key: &Key<'_>,
-        existed: bool,
+        presence: Presence,
     ) -> Result<WatchToken, WatchesFull> {
         let place = match self.find(key) {
             Some(place) => place,
@@ -108,16 +127,16 @@ impl Watches {
             shard,
             place,
             version: self.version(&self.places[place as usize]),
-            existed,
+            presence,
         })
     }
 
     /// Whether the key was written, created or removed since the token was made.
-    pub(crate) fn is_dirty(&self, token: &WatchToken, cache: &Cache, now: Time) -> bool {
+    pub(crate) fn is_dirty(&self, token: &WatchToken, cache: &Cache, now: Now) -> bool {
         let watched = &self.places[token.place as usize];
         debug_assert!(watched.watchers > 0, "a token keeps its place registered");
         self.version(watched) != token.version
-            || cache.peek(&watched.key(), now).is_some() != token.existed
+            || Presence::of(&watched.key(), cache, now) != token.presence
     }
 
     pub(crate) fn key(&self, token: &WatchToken) -> (Database, &[u8]) {

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import os
 import time
 
 from checks import check
@@ -124,3 +125,37 @@ def reclaimed_after_a_failover(context):
             equal(link.ok("WAIT", 1, 10_000), 1, "WAIT")
             victim.kill()
             wait_until(lambda: link.call("EXISTS", "{h}small:renamed", "{h}large:renamed") == 0, 20, "the keys are gone")
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def exec_notices_a_field_that_the_client_has_seen_expire(context):
+    with context.serve() as server, Connection(server.port) as link:
+        for _ in range(10):
+            link.ok("HSET", "lease", "owner", "me", "count", 1)
+            link.ok("HPEXPIRE", "lease", 100, "FIELDS", 1, "owner")
+            link.ok("WATCH", "lease")
+            was_there = link.ok("HGET", "lease", "owner")
+            wait_until(lambda: link.ok("HGET", "lease", "owner") is None, 5, "it expires", 0.001)
+            link.ok("MULTI")
+            link.ok("HINCRBY", "lease", "count", 1)
+            require(link.call("EXEC") is None or not was_there, "the transaction was executed")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_replica_invalidates_an_expired_field_that_its_primary_has_evicted(context):
+    with Cluster(context, 2, layout="whole", max_memory="32MiB") as cluster:
+        primary, replica = cluster.holders()[0]
+        with primary.connect() as writer, Connection(replica.replica_port, 20) as reader:
+            writer.ok("HSET", "session", "token", "secret", "name", "ann")
+            writer.ok("HEXPIRE", "session", 6, "FIELDS", 1, "token")
+            while writer.ok("EXISTS", "session"):
+                for _ in range(10):
+                    writer.ok("SET", os.urandom(8), os.urandom(20_000))
+                writer.ok("WAIT", 1, 1_000)
+                reader.ok("HGET", "session", "token")
+            reader.ok("HELLO", 3)
+            reader.ok("CLIENT", "TRACKING", "ON")
+            if reader.ok("HGET", "session", "token"):
+                require(b"session" in reader.frame(), "another message than the invalidation")
+            else:
+                context.note("the field was gone before the primary had evicted its hash")

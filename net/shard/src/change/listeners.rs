@@ -74,6 +74,11 @@ impl Shard {
         }
     }
 
+    /// Tells the listeners that what clients have read of a key is outdated, although nothing was written.
+    pub(crate) fn report_outdated(&self, key: &Key<'_>) {
+        (self.consumers.listeners).tell(&Change::Key(key, Cause::Replication, Effect::Whole));
+    }
+
     #[cold]
     fn report_to_listeners(&self, event: KeyEvent, key: &Key<'_>) {
         self.consumers.listeners.tell(&Change::Event(key, event));
