@@ -139,3 +139,27 @@ def other_commands_meet_the_lock(context):
         waiter.send(b"GUARD moved WAIT 60000\r\n")
         wait_until(lambda: b"blocked_clients:1" in resp.call("INFO", "clients"), 10, "it waits")
         equal([resp.call("SADD", "set", "a"), resp.call("SMOVE", "set", "moved", "a"), waiter.frame()[:10]], [1, 1, b"-WRONGTYPE"], "SMOVE")
+
+
+@check(timeout=30, **ONCE)
+def an_invalidation_stops_the_value_that_is_being_computed(context):
+    with serve(context) as server, Connection(server.port) as resp, Link(server.memcached_port) as link:
+        for invalidation in b"md page I", b"md page I T30", b"touch page -1":
+            for has_grace in False, True:
+                resp.call("DEL", "page")
+                if has_grace:
+                    resp.call("SETITEM", "page", "old", "PX", 1, "GRACE", 60_000)
+                    wait_until(lambda: not resp.call("EXISTS", "page"), 5, "it expires")
+                version = resp.call("GUARD", "page", "LOCK", 60_000)[1]
+                link.text(invalidation + b"\r\n")
+                link.expect(b"ms page 3 C%d\r\nold\r\n" % int(version), b"NF\r\n")
+
+
+@check(timeout=30, **ONCE)
+def a_lock_behind_the_grace_time_is_no_value(context):
+    with serve(context) as server, Connection(server.port) as resp, Link(server.memcached_port) as link:
+        resp.call("SETITEM", "page", "old", "PX", 1, "GRACE", 300)
+        wait_until(lambda: not resp.call("EXISTS", "page"), 5, "it expires")
+        resp.call("GUARD", "page", "LOCK", 60_000)
+        time.sleep(0.5)
+        link.expect(b"mg page v R30\r\n", b"EN\r\n")

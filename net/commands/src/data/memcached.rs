@@ -280,6 +280,13 @@ fn reply_if_simple(
 #[inline(never)]
 fn get_slowly(call: &mut Call<'_>, request: &Request<'_>, head: Parsed<Option<Head>>) -> Replied {
     let (key, now) = (call.args[1], call.keys.now());
+    // Behind its grace time, an item is kept only for its lock.
+    let has_no_value = |head: &Head| {
+        matches!(head.attributes.freshness, Freshness::Expired { .. })
+            && !has_stale_value(head, now.time)
+    };
+    let head =
+        head.map(|head| head.filter(|one| request.create_ttl.is_some() || !has_no_value(one)));
     let (mut entry, found) = (call.keys.entry(key), Found::of(head, request));
     entry.count(match (request.ttl, found) {
         (Some(_), Found::String(_)) => Counter::TouchHits,
@@ -293,6 +300,13 @@ fn get_slowly(call: &mut Call<'_>, request: &Request<'_>, head: Parsed<Option<He
             Outcome::Created,
             Some(vivify(&mut entry, request, expiry_of(ttl, now), now)?),
         ),
+        (Found::Nothing, None)
+            if (request.ttl).is_some_and(|ttl| is_past(expiry_of(ttl, now), now)) =>
+        {
+            // It may be in its grace time, or locked.
+            entry.delete();
+            (Outcome::Missing, None)
+        }
         _ => (Outcome::Missing, None),
     };
     let Some(facts) = facts else {
@@ -599,17 +613,13 @@ fn delete(call: &mut Call<'_>) -> Replied {
         .map(|ttl| expiry_of(ttl, now));
     let outcome = match found {
         Found::Nothing => {
-            // It may be in its grace time.
+            // It may be in its grace time, or locked. What is being computed for it is outdated now.
             let hidden = entry
                 .head()
                 .ok()
                 .flatten()
                 .and_then(|head| head.attributes.version);
-            if !request.invalidates
-                && request
-                    .version
-                    .is_none_or(|version| hidden.is_some_and(|one| one.0 == version))
-            {
+            if (request.version).is_none_or(|version| hidden.is_some_and(|one| one.0 == version)) {
                 entry.delete();
             }
             Outcome::Missing
