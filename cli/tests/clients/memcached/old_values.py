@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import tempfile
 import time
 
 from checks import check
@@ -10,6 +11,7 @@ from harness import require, wait_until
 from memcached.wire import ONCE, Link, serve, three_nodes
 from redis_py import equal
 from resp import Connection
+from warm.early import add_ballast
 
 
 def store(link, keys):
@@ -127,3 +129,14 @@ def a_stale_store_announces_that_the_key_is_gone(context):
         listener.ok("SUBSCRIBE", "__keyevent@0__:del")
         link.expect(b"ms key 3 E5\r\nnew\r\nms key 3 I C4\r\nold\r\n", b"HD\r\nHD\r\n")
         equal(listener.reply()[-1], b"key", "the key of the event")
+
+
+@check(timeout=60, **ONCE)
+def writes_without_replies_wait_for_the_snapshot(context):
+    with tempfile.TemporaryDirectory() as folder:
+        with serve(context, snapshot_dir=folder) as server, Connection(server.port) as resp:
+            resp.ok("MSET", "replaced", "old", "deleted", "old")
+            add_ballast(resp, 400_000)
+        with serve(context, snapshot_dir=folder) as server, Link(server.memcached_port) as link:
+            link.expect(b"set replaced 0 0 3 noreply\r\nnew\r\ndelete deleted noreply\r\nget replaced deleted\r\n",
+                        b"VALUE replaced 0 3\r\nnew\r\nEND\r\n")

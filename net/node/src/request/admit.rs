@@ -10,8 +10,9 @@ use super::{Client, Context, Origin, Request};
 use crate::admin::{is_queued, permit, sentinel};
 use crate::client::state::ClientState;
 use crate::dispatch::Dispatcher;
-use crate::dispatch::halt::{Attempt, Event};
+use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::dispatch::waits::Wake;
+use crate::wire::form::ReplyForm;
 
 /// A longer transaction is not searched for SELECT again with each command.
 const SEARCHED_QUEUE_MAX: usize = 64;
@@ -283,6 +284,18 @@ pub(crate) fn pauses_as_write(
     match spec.scope {
         Scope::Script => dispatcher.scripts.may_write(spec, args),
         _ => spec.is_write() || spec.is_publish(),
+    }
+}
+
+/// A request that gets no reply waits for the snapshot to load. If it were refused, the old value would come back unnoticed.
+pub(super) fn wait_if_unanswered(halt: Halt, form: ReplyForm, dispatcher: &Dispatcher<'_>) -> Halt {
+    match (halt, form) {
+        (Halt::Refuse(CommandError::Loading), ReplyForm::Memcached(form))
+            if form.is_silent() && !dispatcher.process().is_stopping() =>
+        {
+            Event::Tick.into()
+        }
+        (halt, _) => halt,
     }
 }
 

@@ -142,7 +142,9 @@ impl Client {
             return self.route_and_attempt(request, context);
         }
         if self.checks.is_restricted {
-            self.admit(spec, request.argv.args, context)?;
+            (self.admit(spec, request.argv.args, context)).map_err(|halt| {
+                admit::wait_if_unanswered(halt, request.form, context.dispatcher)
+            })?;
             if self.is_read_only() && spec.is_write() {
                 return self.attempt_read_only(request, context);
             }

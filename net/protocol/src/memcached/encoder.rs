@@ -36,6 +36,11 @@ pub(super) enum Shape {
 }
 
 impl ReplyForm {
+    /// Whether the client gets no reply, not even an error.
+    pub fn is_silent(self) -> bool {
+        self.shape == Shape::Silent
+    }
+
     #[inline]
     pub(super) const fn text(shape: Shape) -> Self {
         Self {
