@@ -163,3 +163,14 @@ def a_lock_behind_the_grace_time_is_no_value(context):
         resp.call("GUARD", "page", "LOCK", 60_000)
         time.sleep(0.5)
         link.expect(b"mg page v R30\r\n", b"EN\r\n")
+
+
+@check(timeout=30, **ONCE)
+def an_undone_edit_keeps_the_grace_time(context):
+    with serve(context, max_memory="16MiB") as server, Connection(server.port) as resp:
+        resp.call("SETITEM", "page", "old", "PX", 60_000, "GRACE", 60_000)
+        script = "redis.call('GET', KEYS[1]) redis.call('APPEND', KEYS[1], 'er') return #string.rep('x', 1e8)"
+        require("memory" in str(resp.call("EVAL", script, 1, "page")), "the script has had its memory")
+        resp.call("PEXPIRE", "page", 1)
+        wait_until(lambda: not resp.call("EXISTS", "page"), 5, "it expires")
+        equal(resp.call("GUARD", "page")[-1], b"old", "the stale value")

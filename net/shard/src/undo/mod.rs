@@ -81,8 +81,8 @@ struct Record {
 
 #[derive(Clone, Copy)]
 enum Edits {
-    /// A piece is an offset and the bytes there. The string had `len` bytes at first.
-    String { len: usize },
+    /// A piece is an offset and the bytes there. The string had `len` bytes and these attributes at first.
+    String { len: usize, attributes: Attributes },
     /// A piece is changes of elements. The edits have left `len` elements.
     Collection { kind: CollectionType, len: usize },
 }
@@ -227,7 +227,10 @@ impl UndoLog {
         {
             self.records[self.current]
                 .edits
-                .get_or_insert(Edits::String { len });
+                .get_or_insert_with(|| Edits::String {
+                    len,
+                    attributes: item.attributes(),
+                });
             let range = range.start..range.end.min(len);
             if !range.is_empty() {
                 self.save_bytes(&range.start.to_le_bytes(), &item, range);

@@ -79,7 +79,9 @@ impl Shard {
         }
         match record.edits {
             None => {}
-            Some(Edits::String { len }) => self.restore_string(key, len, pieces, now)?,
+            Some(Edits::String { len, attributes }) => {
+                self.restore_string(key, (len, attributes), pieces, now)?;
+            }
             Some(Edits::Collection { kind, len }) => {
                 Entry::new(self, key, now).edit_collection(kind, EVENT, |edit| {
                     let is_evicted = edit.view().len() != len;
@@ -100,7 +102,7 @@ impl Shard {
     fn restore_string<'p>(
         &mut self,
         key: Key<'_>,
-        len: usize,
+        (len, attributes): (usize, Attributes),
         pieces: impl Iterator<Item = &'p [u8]>,
         now: Now,
     ) -> Result<(), CommandError> {
@@ -108,7 +110,7 @@ impl Shard {
         let Some(item) = self.cache.peek(&key, now.time) else {
             return Ok(());
         };
-        let (mut value, kept) = (item.value().to_vec(), (expiry_of(&item), item.attributes()));
+        let (mut value, kept) = (item.value().to_vec(), (expiry_of(&item), attributes));
         for (&offset, bytes) in pieces.filter_map(<[u8]>::split_first_chunk) {
             value[usize::from_le_bytes(offset)..][..bytes.len()].copy_from_slice(bytes);
         }
