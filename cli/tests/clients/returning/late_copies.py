@@ -210,6 +210,17 @@ def a_flush_holds_against_a_late_node(context):
 
 
 @check(timeout=100, **ONCE)
+def a_lock_keeps_no_late_key_out(context):
+    with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction") as cluster:
+        late, other, _ = by_role(cluster)
+        write(late, [("MSET", "lapsed", "old", "held", "old")])
+        go_on_without(cluster, late)
+        write(other, [("GUARD", "lapsed", "LOCK", 1), ("GUARD", "held", "LOCK", 60_000)])
+        bring_back(cluster, late)
+        equal(other.call("MGET", "lapsed", "held"), [b"old", b"old"], "the keys")
+
+
+@check(timeout=100, **ONCE)
 def a_deadline_in_the_past_holds_against_a_late_node(context):
     with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction") as cluster:
         late, other, _ = by_role(cluster)

@@ -4,7 +4,9 @@ use fulmar_cluster::replication::Role;
 use fulmar_cluster::{Range, Topology};
 use fulmar_engine::flash::Location;
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
-use fulmar_engine::{Attributes, Cache, Database, Draft, Expiry, IncrError, Key, StoreError};
+use fulmar_engine::{
+    Attributes, Cache, Database, Draft, Expiry, Freshness, IncrError, Key, StoreError,
+};
 use fulmar_protocol::CommandError;
 
 use super::effect::ChangesEncoder;
@@ -164,7 +166,12 @@ impl Shard {
         if attributes.is_hidden() {
             self.prepare_to_replace(key, now);
             store(&mut self.cache).map_err(failure::store)?;
-            self.emit_write(key, Cause::of_edit(event), Effect::Whole, false, now);
+            // A lock alone is no write, so it must not keep out the value that a late node brings back.
+            let cause = match (attributes.freshness, event) {
+                (Freshness::Reserved | Freshness::Vivified, None) => Cause::Annotation,
+                _ => Cause::of_edit(event),
+            };
+            self.emit_write(key, cause, Effect::Whole, false, now);
         } else {
             self.replace(key, event, now, |cache| {
                 store(cache).map(|()| Effect::Whole)
