@@ -440,8 +440,13 @@ fn change(
             Ok(Some(ConfigChange::TlsFile(file, path)))
         }
         _ => match simple_change(parameter, value) {
-            Err(IMMUTABLE) if value.eq_ignore_ascii_case(parameter.value(config).as_bytes()) => {
-                Ok(None)
+            Err(IMMUTABLE) => {
+                let present = parameter.value(config);
+                let is_same = match parameter {
+                    Parameter::Dir => value == present.as_bytes(),
+                    _ => value.eq_ignore_ascii_case(present.as_bytes()),
+                };
+                is_same.then_some(None).ok_or(IMMUTABLE)
             }
             change => change.map(Some),
         },
