@@ -152,28 +152,32 @@ fn apply(before: &Tunable, now: &mut Tunable, server: &Tuner) -> Vec<String> {
             );
         }
     }
-    if before.memory_max != now.memory_max
-        && let Some(limit) = now.memory_max
-    {
-        changes.push(match server.set_memory_bytes_max(limit.0) {
-            Ok(()) => format!("max_memory -> {limit}"),
-            Err(reason) => format!("max_memory {limit} was not applied: the {reason}"),
+    if before.memory_max != now.memory_max {
+        changes.push(match now.memory_max {
+            None => "max_memory keeps its value until a restart".into(),
+            Some(limit) => match server.set_memory_bytes_max(limit.0) {
+                Ok(()) => format!("max_memory -> {limit}"),
+                Err(reason) => format!("max_memory {limit} was not applied: the {reason}"),
+            },
         });
     }
-    if before.eviction != now.eviction || added.contains("eviction") {
-        server.set_eviction(now.eviction);
-        let (before, now) = (before.eviction.name(), now.eviction.name());
-        changes.push(format!("eviction {before} -> {now}"));
-    }
-    if before.shares != now.shares {
-        changes.push(match server.set_shares(&now.shares) {
-            Ok(()) => "shares".into(),
-            Err(reason) => {
-                // The next reload tries them again.
-                now.shares.clone_from(&before.shares);
-                format!("shares were not applied: {reason}")
-            }
-        });
+    let eviction =
+        (before.eviction != now.eviction || added.contains("eviction")).then_some(now.eviction);
+    let shares = (before.shares != now.shares).then_some(&now.shares[..]);
+    match server.set_policies(eviction, shares) {
+        Ok(()) => {
+            let old = before.eviction.name();
+            changes.extend(eviction.map(|new| format!("eviction {old} -> {}", new.name())));
+            changes.extend(shares.map(|_| "shares".into()));
+        }
+        Err(reason) => {
+            let names = eviction.map_or("shares", |_| "eviction and shares");
+            changes.push(format!("{names} were not applied: {reason}"));
+            // The next reload tries them again.
+            now.shares.clone_from(&before.shares);
+            now.eviction = before.eviction;
+            (now.named).retain(|name| name != "eviction" || before.named.contains(name));
+        }
     }
     for (&key, change) in &now.parameters {
         if before.parameters.get(key) != Some(change) {

@@ -55,17 +55,21 @@ impl Tuner {
         Ok(())
     }
 
-    /// Sets what is evicted when memory is full, within a tenth of a second.
-    pub fn set_eviction(&self, eviction: Eviction) {
-        self.node.process.set_eviction(eviction);
-    }
-
-    /// Sets the configured rules of shares.
+    /// Sets the eviction policy and the configured rules of shares, within a tenth of a second. `None` leaves one as it is.
     ///
     /// # Errors
-    /// Why they can't be kept beside those of commands.
-    pub fn set_shares(&self, rules: &[ShareRule]) -> Result<(), String> {
-        self.node.process.configure_shares(rules).map(drop)
+    /// Why the rules can't be kept beside those of commands. Nothing has changed then.
+    pub fn set_policies(
+        &self,
+        eviction: Option<Eviction>,
+        rules: Option<&[ShareRule]>,
+    ) -> Result<(), String> {
+        let process = &self.node.process;
+        if let Some(rules) = rules {
+            process.configure_shares(rules, eviction)?;
+        }
+        eviction.inspect(|&one| process.set_eviction(one));
+        Ok(())
     }
 
     /// Sets the password of the default user. Connected clients stay.

@@ -10,6 +10,7 @@ from checks import check
 from cluster import Cluster, fields
 from harness import Server, metric, require, wait_until
 from keeping.data import frames, loaded
+from listening import config, reload
 from resp import Connection
 from shares.tenants import JOBS, MEMORY, ONCE, SHOP, rules, share, write
 
@@ -61,6 +62,21 @@ def commands_outlive_restarts_until_the_file_is_edited(context):
             file.write_text(f"shares = {['shop DB 3', JOBS]}")
             server.signal(signal.SIGHUP)
             wait_until(lambda: rules(link) == ["default", "shop DB 3"], 10, "the edited rule holds")
+
+
+@check(timeout=60, **ONCE)
+def a_reload_changes_the_policy_only_with_the_shares(context):
+    with tempfile.TemporaryDirectory() as folder:
+        file = pathlib.Path(folder, "fulmar.toml")
+        file.write_text("eviction = 'noeviction'")
+        with context.serve(config=file) as server, Connection(server.port) as link:
+            link.ok("SHARE", "SET", "shop", "PREFIX", "shop:", "MIN", "50%")
+            file.write_text("eviction = 'lru'\nshares = ['jobs PREFIX job: MIN 40% POLICY noeviction']")
+            reload(server, "not applied")
+            require(config(server.port, "maxmemory-policy") == "noeviction", "the jobs are not protected")
+            link.ok("SHARE", "DEL", "shop")
+            reload(server, "eviction noeviction -> lru, shares")
+            require(config(server.port, "maxmemory-policy") == "allkeys-lru" and len(rules(link)) == 2, "the second reload")
 
 
 @check(timeout=60, **ONCE)

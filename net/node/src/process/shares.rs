@@ -61,11 +61,21 @@ impl Process {
         deleted == Ok(true)
     }
 
-    /// Takes the rules of a configuration that was read again.
-    pub(crate) fn configure_shares(&self, rules: &[ShareRule]) -> Result<bool, String> {
+    /// Takes the rules of a configuration that was read again, and its policy if that has changed.
+    ///
+    /// Both apply at once or not at all, since either alone could leave protected keys unprotected.
+    pub(crate) fn configure_shares(
+        &self,
+        rules: &[ShareRule],
+        eviction: Option<Eviction>,
+    ) -> Result<bool, String> {
         self.change_shares(|records, stamp| {
             records.configure(rules, stamp);
-            Limits::of(records.rules(), self.conditions()).check()
+            let mut conditions = self.conditions();
+            conditions.eviction = eviction.unwrap_or(conditions.eviction);
+            Limits::of(records.rules(), conditions).check()?;
+            eviction.inspect(|&one| self.tuning.set_eviction(one));
+            Ok(())
         })
     }
 
