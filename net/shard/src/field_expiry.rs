@@ -1,6 +1,6 @@
 //! Removes the fields of hashes that have expired. Only a primary does, and its copies get that as a write.
 
-use fulmar_engine::{CollectionType, FieldDeadline, Key, Time};
+use fulmar_engine::{Cache, CollectionType, FieldDeadline, Key, Time};
 
 use crate::change::Consumer;
 use crate::{Access, KeyEvent, Now, Shard};
@@ -9,7 +9,18 @@ use crate::{Access, KeyEvent, Now, Shard};
 const RETRY_MS: i64 = 500;
 /// A look at a hash counts as the removal of this many fields.
 const WORK_PER_HASH: usize = 16;
-const SEARCHED_FIELDS_MAX: usize = 512;
+
+/// Whether a key has a hash field whose deadline is later than `after`, but not later than `until`.
+pub(crate) fn has_field_expiring(
+    key: &Key<'_>,
+    (after, until): (FieldDeadline, FieldDeadline),
+    cache: &Cache,
+    now: Now,
+) -> bool {
+    let hash = cache.peek(key, now.time).and_then(|item| item.collection());
+    hash.filter(|hash| hash.earliest() <= until)
+        .is_some_and(|hash| hash.expired_ranks(until).len() > hash.expired_ranks(after).len())
+}
 
 impl Shard {
     /// Removes about `work_max` expired fields. The node must take writes. Returns when there may be more.
@@ -51,16 +62,10 @@ impl Shard {
                 .is_some_and(|hash| hash.has_only_expired(now.for_fields()))
     }
 
-    /// Whether a field is still there one or two retries after its deadline. In a large hash, any later time counts too.
+    /// Whether a field is still there one or two retries after its deadline.
     fn has_overdue_field(&self, key: &Key<'_>, now: Now) -> bool {
-        let [first, last] = [3, 1].map(|count| FieldDeadline::at(now.unix_ms - count * RETRY_MS));
-        let hash = (self.cache.peek(key, now.time)).and_then(|item| item.collection());
-        hash.is_some_and(|hash| match hash.len() {
-            ..=SEARCHED_FIELDS_MAX => {
-                hash.expired_ranks(last).len() > hash.expired_ranks(first).len()
-            }
-            _ => hash.earliest() <= last,
-        })
+        let before = |retries_count: i64| FieldDeadline::at(now.unix_ms - retries_count * RETRY_MS);
+        has_field_expiring(key, (before(3), before(1)), &self.cache, now)
     }
 
     /// Returns the number of fields. Even with a `count_max` of 0 the hash learns where it has none any more.

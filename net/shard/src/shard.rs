@@ -19,7 +19,7 @@ use crate::snapshot::{Fit, Staged};
 use crate::survey::Survey;
 use crate::transfer::CopyTarget;
 use crate::undo::UndoLog;
-use crate::watch::{Presence, WatchToken, WatchesFull};
+use crate::watch::{WatchToken, WatchesFull};
 use crate::{
     Budget, Databases, Held, MemcachedCounts, Now, Pace, Random, Reservations, ShardStats, Waiter,
 };
@@ -305,8 +305,8 @@ impl Shard {
     /// # Errors
     /// [`WatchesFull`].
     pub fn watch(&mut self, key: &Key<'_>, now: Now) -> Result<WatchToken, WatchesFull> {
-        let presence = Presence::of(key, &self.cache, now);
-        let watched = self.consumers.watches.watch(self.index, key, presence);
+        let exists = self.cache.peek(key, now.time).is_some();
+        let watched = self.consumers.watches.watch(self.index, key, exists, now);
         self.consumers.refresh();
         match self.reservations.is_being_written(key) {
             true => watched.map(WatchToken::outdated),

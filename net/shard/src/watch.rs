@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! WATCH key -> Watched { key, version, watchers } <- index by hash <- every write of the key
-//!          \-> WatchToken { shard, place, version, presence }         bumps `version`
+//!          \-> WatchToken { shard, place, version, existed }          bumps `version`
 //! ```
 //!
 //! Invariants:
@@ -15,10 +15,11 @@
 use std::collections::BTreeMap;
 
 use fulmar_cluster::ShardIndex;
-use fulmar_engine::{Cache, Database, Key, Time};
+use fulmar_engine::{Cache, Database, FieldDeadline, Key, Time};
 use hashbrown::HashTable;
 
 use crate::change::Consumer;
+use crate::field_expiry::has_field_expiring;
 use crate::{Change, Now};
 
 /// The most watched keys of a shard.
@@ -38,26 +39,9 @@ pub struct WatchToken {
     shard: ShardIndex,
     place: u32,
     version: u64,
-    presence: Presence,
-}
-
-/// What can change about a key without a write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Presence {
-    Missing,
-    Present,
-    /// A hash with a field that has expired, but is not removed yet.
-    PartlyExpired,
-}
-
-impl Presence {
-    pub(crate) fn of(key: &Key<'_>, cache: &Cache, now: Now) -> Self {
-        match cache.peek(key, now.time).map(|item| item.collection()) {
-            None => Self::Missing,
-            Some(Some(all)) if all.earliest() <= now.for_fields() => Self::PartlyExpired,
-            Some(_) => Self::Present,
-        }
-    }
+    existed: bool,
+    /// A hash field that expires after this has changed the key, even before it is removed.
+    since: FieldDeadline,
 }
 
 impl WatchToken {
@@ -116,7 +100,8 @@ impl Watches {
         &mut self,
         shard: ShardIndex,
         key: &Key<'_>,
-        presence: Presence,
+        existed: bool,
+        now: Now,
     ) -> Result<WatchToken, WatchesFull> {
         let place = match self.find(key) {
             Some(place) => place,
@@ -127,7 +112,8 @@ impl Watches {
             shard,
             place,
             version: self.version(&self.places[place as usize]),
-            presence,
+            existed,
+            since: now.for_fields(),
         })
     }
 
@@ -135,8 +121,10 @@ impl Watches {
     pub(crate) fn is_dirty(&self, token: &WatchToken, cache: &Cache, now: Now) -> bool {
         let watched = &self.places[token.place as usize];
         debug_assert!(watched.watchers > 0, "a token keeps its place registered");
+        let (key, watched_time) = (watched.key(), (token.since, now.for_fields()));
         self.version(watched) != token.version
-            || Presence::of(&watched.key(), cache, now) != token.presence
+            || cache.peek(&key, now.time).is_some() != token.existed
+            || has_field_expiring(&key, watched_time, cache, now)
     }
 
     pub(crate) fn key(&self, token: &WatchToken) -> (Database, &[u8]) {

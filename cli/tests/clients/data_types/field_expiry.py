@@ -141,6 +141,19 @@ def exec_notices_a_field_that_the_client_has_seen_expire(context):
             require(link.call("EXEC") is None or not was_there, "the transaction was executed")
 
 
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def exec_ignores_a_deadline_that_was_put_off(context):
+    with context.serve() as server, Connection(server.port) as link:
+        link.ok("HSET", "large", *range(4_000))
+        for _ in range(5):
+            link.ok("EVAL", "redis.call('HPEXPIRE', KEYS[1], 60, 'FIELDS', 1, 0) redis.call('HEXPIRE', KEYS[1], 600, 'FIELDS', 1, 0)", 1, "large")
+            end = time.monotonic() + 0.2
+            while time.monotonic() < end:
+                link.ok("WATCH", "large")
+                link.ok("MULTI")
+                equal(link.call("EXEC"), [], "a transaction without a change")
+
+
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def a_replica_invalidates_an_expired_field_that_its_primary_has_evicted(context):
     with Cluster(context, 2, layout="whole", max_memory="32MiB") as cluster:

@@ -52,7 +52,7 @@ pub enum Cause {
     Command(Option<KeyEvent>),
     /// A command has recorded something that gives waiting clients nothing new, such as a group's pending entries.
     Bookkeeping,
-    /// A read has changed attributes, such as the version. For clients this is no write.
+    /// A read has changed attributes, such as the version, or has stored a lock without a value. For clients this is no write.
     Annotation,
     /// The key's primary has sent the change.
     Replication,
