@@ -144,7 +144,7 @@ def other_commands_meet_the_lock(context):
 @check(timeout=30, **ONCE)
 def an_invalidation_stops_the_value_that_is_being_computed(context):
     with serve(context) as server, Connection(server.port) as resp, Link(server.memcached_port) as link:
-        for invalidation in b"md page I", b"md page I T30", b"touch page -1":
+        for invalidation in b"md page I", b"md page I T30", b"touch page -1", b"mg page R30 T-1":
             for has_grace in False, True:
                 resp.call("DEL", "page")
                 if has_grace:

@@ -280,7 +280,7 @@ fn reply_if_simple(
 #[inline(never)]
 fn get_slowly(call: &mut Call<'_>, request: &Request<'_>, head: Parsed<Option<Head>>) -> Replied {
     let (key, now) = (call.args[1], call.keys.now());
-    // Behind its grace time, an item is kept only for its lock.
+    // After its grace time, an item is kept only for its lock.
     let has_no_value = |head: &Head| {
         matches!(head.attributes.freshness, Freshness::Expired { .. })
             && !has_stale_value(head, now.time)
@@ -294,15 +294,14 @@ fn get_slowly(call: &mut Call<'_>, request: &Request<'_>, head: Parsed<Option<He
         (None, Found::String(_)) => Counter::GetHits,
         (None, _) => Counter::GetMisses,
     });
+    let ends_it = (request.ttl).is_some_and(|ttl| is_past(expiry_of(ttl, now), now));
     let (outcome, facts) = match (found, request.create_ttl) {
         (Found::String(head), _) => (Outcome::Done, update(&mut entry, request, head, now)?),
         (Found::Nothing, Some(ttl)) => (
             Outcome::Created,
             Some(vivify(&mut entry, request, expiry_of(ttl, now), now)?),
         ),
-        (Found::Nothing, None)
-            if (request.ttl).is_some_and(|ttl| is_past(expiry_of(ttl, now), now)) =>
-        {
+        (Found::Nothing, None) if ends_it => {
             // It may be in its grace time, or locked.
             entry.delete();
             (Outcome::Missing, None)
@@ -321,7 +320,7 @@ fn get_slowly(call: &mut Call<'_>, request: &Request<'_>, head: Parsed<Option<He
             .reply
             .bulk(&[&before[..], behind.unwrap_or_default()].concat()),
     }
-    if facts.ttl_ms == Some(0) && request.ttl.is_some() {
+    if ends_it && outcome == Outcome::Done || facts.ttl_ms == Some(0) && request.ttl.is_some() {
         entry.delete();
     }
     Ok(())
