@@ -253,6 +253,8 @@ impl HttpSession {
                     if !options.user.is_empty() {
                         let payer = self.has_rates.then_some(&options.user[..]);
                         self.client.charge_to(payer, context.dispatcher);
+                    } else if context.output.is_empty() {
+                        context.output.is_metered = false;
                     }
                     pages::begin((page, options), form, &mut self.client, context);
                     (self.client.resume(context))

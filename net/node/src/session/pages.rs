@@ -71,7 +71,7 @@ impl Job for Delayed {
     }
 }
 
-/// Whether a request has a user who may see the page even if that is not open.
+/// Whether the request's user may run the page's command. An open page is served regardless, but not charged.
 fn is_allowed((page, options): (Page, &Options), context: &Context<'_, '_>) -> bool {
     let users = context.dispatcher.process().access.users();
     (users.get(&options.user)).is_some_and(|user| user.may(&[page.command()]))

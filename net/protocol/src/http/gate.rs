@@ -9,7 +9,7 @@ pub trait Gate: Debug + Send {
     /// Whether a request comes from a known user.
     fn knows(&self, header: Option<&[u8]>) -> bool;
 
-    /// Checks that its user may execute the command with these arguments. Returns its name, or nothing for the default user.
+    /// Checks that its user may execute the command with these arguments. Returns the user's name, which is empty for the default user.
     ///
     /// # Errors
     /// The user is not known, or may not.
