@@ -48,7 +48,10 @@ impl RespSession {
     }
 
     pub(crate) fn buffered_bytes(&self) -> usize {
-        with_copy(self.decoder.buffered_bytes()) + self.body.heap_bytes() + self.client.heap_bytes()
+        with_copy(self.decoder.buffered_bytes())
+            + self.decoder.args_bytes()
+            + self.body.heap_bytes()
+            + self.client.heap_bytes()
     }
 
     #[inline]

@@ -152,6 +152,12 @@ impl Decoder {
             .map_or(0, |partial| size_of::<Partial>() + partial.heap_bytes())
     }
 
+    /// The further memory that the list of its arguments will take once that command is complete.
+    #[inline]
+    pub fn args_bytes(&self) -> usize {
+        (self.partial.as_ref()).map_or(0, |partial| partial.args_bytes())
+    }
+
     /// Whether it has seen nothing of the next command. Then the caller may read that with
     /// [`split_short`](super::split_short) instead.
     #[inline]

@@ -109,6 +109,11 @@ impl Partial {
             + self.staged.capacity() * size_of::<StagedArgument>()
     }
 
+    /// The memory that [`args`](Self::args) takes.
+    pub(super) fn args_bytes(&self) -> usize {
+        self.ends.len() * size_of::<&[u8]>()
+    }
+
     /// The completed arguments.
     pub(super) fn args(&self) -> Vec<&[u8]> {
         let mut start = 0;
