@@ -426,6 +426,7 @@ fn vivify(
         read_at: (request.wants_last_read && !request.leaves_unused).then_some(now.time),
         ..Attributes::NONE
     };
+    entry.expect_addition();
     entry.store_item(Content::Bytes(&[]), (expiry, attributes), None)?;
     Ok(Facts {
         has_won: true,

@@ -168,7 +168,7 @@ impl Shard {
             store(&mut self.cache).map_err(failure::store)?;
             // A lock alone is no write, so it must not keep out the value that a late node brings back.
             let cause = match (attributes.freshness, event) {
-                (Freshness::Reserved | Freshness::Vivified, None) => Cause::Annotation,
+                (Freshness::Reserved, None) => Cause::Annotation,
                 _ => Cause::of_edit(event),
             };
             self.emit_write(key, cause, Effect::Whole, false, now);
