@@ -100,6 +100,14 @@ fn end_write(spec: &CommandSpec, args: &[&[u8]], shards: &mut dyn ShardSet, now:
         shard.end_write(&key, now);
     };
     let first = match spec.has_one_key {
+        // Their key is only watched.
+        _ if matches!(
+            spec.id,
+            CommandId::CLUSTER_RESERVE | CommandId::CLUSTER_RELEASE
+        ) =>
+        {
+            None
+        }
         true => Some(args[1]),
         // These log each of their keys themselves.
         false if matches!(spec.id, CommandId::DEL | CommandId::UNLINK) => None,
