@@ -288,6 +288,7 @@ def what_is_stored_stays_if_it_may_be_the_only_copy(context):
         for text in (
             "LPOP jobs; GETRANGE big 0 9; SET kept part; DEL big", "GETRANGE big 0 9; DEL big; SET kept part; LPOP jobs",
             "GETRANGE big 0 9; RENAME big other; SET kept part; DEL other", "LPOP jobs; FLUSHDB; SET kept job",
+            "LPOP jobs; GETRANGE big 0 9; RPUSH kept part; EXPIRE kept 100; DEL big",
         ):
             pipeline(link, [("FLUSHALL",), ("RPUSH", "jobs", "job"), ("SETRANGE", "big", 900_000, "b")])
             reply = link.call("EVAL", FAILING, 0, *(word for one in commands_of(text, "") for word in (len(one), *one)))

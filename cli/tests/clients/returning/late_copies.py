@@ -221,6 +221,32 @@ def a_lock_keeps_no_late_key_out(context):
 
 
 @check(timeout=100, **ONCE)
+def an_undone_script_loses_no_late_key_silently(context):
+    with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction") as cluster:
+        late, other, _ = by_role(cluster)
+        write(late, [("SET", "count", 7), ("RPUSH", "jobs", "old")])
+        go_on_without(cluster, late)
+        write(other, [("SET", "read", 1)])
+        script = "redis.call('GET', KEYS[1]) redis.call('INCR', KEYS[2]) redis.call('LPOP', KEYS[3]) return #string.rep('x', 1e9)"
+        with other.connect() as link:
+            require("memory" in str(reply := link.call("EVAL", script, 3, "read", "count", "jobs")), f"the script: {reply}")
+        bring_back(cluster, late)
+        equal((other.call("LRANGE", "jobs", 0, -1), total(cluster, "unmerged_keys")), ([b"old"], 1), "the jobs, and the unmerged count")
+
+
+@check(timeout=100, **ONCE)
+def a_watch_keeps_no_late_key_out(context):
+    with saving_cluster(context, 3, replicas=0) as cluster:
+        late, *others = by_role(cluster)
+        write(late, [("SET", "key", "old")])
+        go_on_without(cluster, late)
+        for node in others:
+            write(node, [("WATCH", "key"), ("MULTI",), ("GET", "key"), ("EXEC",)])
+        bring_back(cluster, late)
+        equal(late.call("GET", "key"), b"old", "the key")
+
+
+@check(timeout=100, **ONCE)
 def a_deadline_in_the_past_holds_against_a_late_node(context):
     with saving_cluster(context, 3, layout="whole", replicas=0, eviction="noeviction") as cluster:
         late, other, _ = by_role(cluster)

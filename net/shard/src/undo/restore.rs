@@ -15,7 +15,7 @@ const NEW_PAGES_BYTES: usize = 4 << 20;
 
 impl Shard {
     /// Takes back the recorded writes. A key that was evicted meanwhile may stay missing.
-    /// With `keeps_stores`, a key that was only stored to keeps its new value.
+    /// With `keeps_stores`, a key that is new or was only stored to keeps its new value.
     ///
     /// # Errors
     /// Some key could not be restored.
@@ -28,7 +28,8 @@ impl Shard {
         let exceeded = self.cache.exceed_maximums(true);
         self.swap_back(log.origins, now);
         for record in log.records.into_iter().rev() {
-            if !(keeps_stores && record.only_stores) {
+            let is_new = matches!((&record.whole, record.edits), (Some(Whole::Missing), None));
+            if !(keeps_stores && (record.only_stores || is_new)) {
                 result = self.restore(record, now).and(result);
             }
         }
@@ -62,7 +63,12 @@ impl Shard {
         let mut entry = Entry::new(self, key, now);
         match record.whole.and_then(|whole| Some((whole, pieces.next()?))) {
             None => {}
-            Some((Whole::Missing, _)) => _ = entry.delete(),
+            // This is not a client's deletion, which would also discard the value that a late node brings back.
+            Some((Whole::Missing, _)) => {
+                if self.cache.peek_any(&key, now.time).is_some() && self.delete(&key, None, now) {
+                    self.report(KeyEvent::Del, &key);
+                }
+            }
             Some((Whole::String(attributes, compressed), piece)) => {
                 let attributes = attributes.map_or(Attributes::NONE, |all| *all);
                 entry.store_item(Content::Bytes(piece), (expiry, attributes), EVENT)?;
