@@ -18,6 +18,9 @@ use crate::dispatch::halt::{Attempt, Halt};
 use crate::request::{Client, Context, Request};
 use crate::wire::form::ReplyForm;
 
+/// A core lists the arguments of one command at a time, and its part of the fixed base has room for this much.
+const UNCOUNTED_ARGS_BYTES: usize = 8 << 20;
+
 /// The state of a RESP connection.
 pub(crate) struct RespSession {
     decoder: Decoder,
@@ -49,7 +52,10 @@ impl RespSession {
 
     pub(crate) fn buffered_bytes(&self) -> usize {
         with_copy(self.decoder.buffered_bytes())
-            + self.decoder.args_bytes()
+            + self
+                .decoder
+                .args_bytes()
+                .saturating_sub(UNCOUNTED_ARGS_BYTES)
             + self.body.heap_bytes()
             + self.client.heap_bytes()
     }
