@@ -136,7 +136,7 @@ def when_a_node_is_killed(context):
     require(not missed, f"over 1 % of the jobs not done or repeated: {missed}")
 
 
-@check(timeout=400, shards=(2,), dispatch=("borrow",), only="fulmar")
+@check(timeout=400, shards=(2,), dispatch=("borrow",), only="fulmar", alone=True)
 def without_hash_tags(context):
     """In the layout `whole`, all four go on through drains of the primary, and through its kill."""
     os.environ["QUEUE"] = "jobs"
