@@ -1,6 +1,6 @@
 //! Removes the fields of hashes that have expired. Only a primary does, and its copies get that as a write.
 
-use fulmar_engine::{Cache, CollectionType, FieldDeadline, Key, Time};
+use fulmar_engine::{CollectionType, FieldDeadline, Item, Key, Time};
 
 use crate::change::Consumer;
 use crate::{Access, KeyEvent, Now, Shard};
@@ -10,15 +10,14 @@ const RETRY_MS: i64 = 500;
 /// A look at a hash counts as the removal of this many fields.
 const WORK_PER_HASH: usize = 16;
 
-/// Whether a key has a hash field whose deadline is later than `after`, but not later than `until`.
+/// Whether an item has a hash field whose deadline is later than `after`, but not later than `until`.
 pub(crate) fn has_field_expiring(
-    key: &Key<'_>,
-    (after, until): (FieldDeadline, FieldDeadline),
-    cache: &Cache,
-    now: Now,
+    item: &Item<'_>,
+    after: FieldDeadline,
+    until: FieldDeadline,
 ) -> bool {
-    let hash = cache.peek(key, now.time).and_then(|item| item.collection());
-    hash.filter(|hash| hash.earliest() <= until)
+    (item.collection())
+        .filter(|hash| hash.earliest() <= until)
         .is_some_and(|hash| hash.expired_ranks(until).len() > hash.expired_ranks(after).len())
 }
 
@@ -65,7 +64,8 @@ impl Shard {
     /// Whether a field is still there one or two retries after its deadline.
     fn has_overdue_field(&self, key: &Key<'_>, now: Now) -> bool {
         let before = |retries_count: i64| FieldDeadline::at(now.unix_ms - retries_count * RETRY_MS);
-        has_field_expiring(key, (before(3), before(1)), &self.cache, now)
+        (self.cache.peek(key, now.time))
+            .is_some_and(|item| has_field_expiring(&item, before(3), before(1)))
     }
 
     /// Returns the number of fields. Even with a `count_max` of 0 the hash learns where it has none any more.

@@ -121,10 +121,10 @@ impl Watches {
     pub(crate) fn is_dirty(&self, token: &WatchToken, cache: &Cache, now: Now) -> bool {
         let watched = &self.places[token.place as usize];
         debug_assert!(watched.watchers > 0, "a token keeps its place registered");
-        let (key, watched_time) = (watched.key(), (token.since, now.for_fields()));
+        let item = cache.peek(&watched.key(), now.time);
         self.version(watched) != token.version
-            || cache.peek(&key, now.time).is_some() != token.existed
-            || has_field_expiring(&key, watched_time, cache, now)
+            || item.is_some() != token.existed
+            || item.is_some_and(|item| has_field_expiring(&item, token.since, now.for_fields()))
     }
 
     pub(crate) fn key(&self, token: &WatchToken) -> (Database, &[u8]) {
